@@ -31,10 +31,11 @@ import numpy as np
 from benchmarks.report import show, table
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from raftchaos.analytics.analyst.insight_updater import REFRESH_INTERVAL_SECONDS, is_fit_due
-from raftchaos.analytics.insights.metric_model import fit_all
+from raftchaos.analytics.insights.metric_model import Subject
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.recorded_metrics import TRAFFIC_METRICS
 from raftchaos.analytics.results.views import Insight
+from tests.support.analytics.recorded import fit_only
 from tests.support.analytics.traffic import START, Traffic, record_traffic
 
 METRICS: Final = ("latency_p95", "error_ratio")
@@ -101,22 +102,19 @@ class Service:
 
     def warnings_until(self, last_minute: float, metrics: Sequence[str]) -> Iterator[tuple[float, list[Insight]]]:
         """Record until just before `last_minute`, and yield the warnings about `metrics` at each assessment."""
-        tracker = self.engine.insight_tracker
+        recorded = self.engine.insights
         interval_minutes = REFRESH_INTERVAL_SECONDS / 60
         for minute in np.arange(self._recorded_minutes + interval_minutes, last_minute, interval_minutes).tolist():
             self.record_until(minute)
-            history = self.engine.history()
-            tracker.refresh(history)
+            recorded.refresh()
             # The other metrics are not fitted, to save time, and so must not make the models count as outdated.
-            is_outdated = tracker.outdated_metrics & set(metrics)
-            is_due = is_fit_due(60 * (minute - self._fitted_at_minute), is_outdated=bool(is_outdated))
-            subjects = [subject for subject in tracker.subjects(history) if subject.metric in metrics] if is_due else []
-            if subjects:
-                tracker.update(fit_all(subjects), history)
+            is_outdated = any(recorded.series[metric].is_outdated for metric in metrics)
+            is_due = is_fit_due(60 * (minute - self._fitted_at_minute), is_outdated=is_outdated)
+            if is_due and fit_only(self.engine, lambda metric: metric in metrics):
                 self._fitted_at_minute = minute
             # A warning just after the unmarked outage is neither false nor about the degradation.
             if not 0 <= minute - self._outage_minute < 3:
-                yield minute, [insight for insight in tracker.current if insight.status.is_warning]
+                yield minute, [insight for insight in recorded.current if insight.status.is_warning]
 
     def _actual(self, minute: float) -> Traffic:
         traffic = self.expected(minute)
@@ -138,11 +136,9 @@ class DegradingService(Service):
         self._rise_minutes = int(self.generator.integers(15, 90))
         self._limit_factor = 1.0
         self.record_until(self.onset_minute)
-        (subject,) = [
-            subject
-            for subject in self.engine.insight_tracker.subjects(self.engine.history())
-            if subject.metric == self.metric
-        ]
+        subject = self.engine.insights.series[self.metric].subject()
+        if not isinstance(subject, Subject):
+            raise RuntimeError(f"a healthy service cannot be fitted: {subject}")
         limit = subject.baseline.limits[0].value
         self._limit_factor = max(2.0, limit / getattr(self.usual, self.metric))
         later_minutes = range(self.onset_minute, self.onset_minute + 10 * self._rise_minutes)

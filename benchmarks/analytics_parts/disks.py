@@ -21,12 +21,11 @@ from scipy.signal import lfilter
 from benchmarks.analytics_parts.operations import read_series
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.analyst.protocol import HISTORY_STEP, ObjectiveReadings
-from raftchaos.analytics.insights.metric_model import fit_all
-from raftchaos.analytics.objectives.tracker import ObjectiveTracker
 from raftchaos.analytics.results.views import Insight
 from raftchaos.analytics.series import Floats
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
 from raftchaos.probes.metrics.queries import PackedSeries
+from tests.support.analytics.objectives import SimulatedObjectives, fit
 
 DAY = 86_400 // HISTORY_STEP  # All lengths are in steps, and all levels in percent.
 PRESENT = 14 * DAY
@@ -172,7 +171,7 @@ def _insights(readings: Floats, ends: Sequence[int], *, as_free_bytes: bool) -> 
         above=0.0 if as_free_bytes else None,
     )
     values = BYTES_PER_PERCENT * (FULL - readings) if as_free_bytes else readings
-    tracker = ObjectiveTracker("node-1")
+    tracker = SimulatedObjectives()
     tracker.set_objectives([objective])
     for begin, end in zip([0, *ends], ends, strict=False):
         now = START + HISTORY_STEP * end
@@ -185,10 +184,8 @@ def _insights(readings: Floats, ends: Sequence[int], *, as_free_bytes: bool) -> 
                 completes_history=True,
             )
         )
-        tracker.refresh_next(now)
         tracker.queue_refits(now)
-        if fit := tracker.next_fit(now):
-            tracker.finish_fit(fit, fit_all([fit.subject])[fit.subject.metric], now)
+        fit(tracker, now)
         (analysis,) = tracker.get(objective.name).analysis().series
         if analysis.insight is None:
             raise RuntimeError(f"a disk got no insight: {analysis.missing}")

@@ -24,7 +24,7 @@ from raftchaos.analytics.impact.baseline import baseline_start, find_disturbance
 from raftchaos.analytics.impact.control_groups import ControlGroups
 from raftchaos.analytics.impact.estimate import impact_by_control, impact_by_time
 from raftchaos.analytics.incident_detector import IncidentDetector
-from raftchaos.analytics.insights.metric_model import fit_all
+from raftchaos.analytics.insights.recorded import RecordedInsights
 from raftchaos.analytics.insights.tracker import InsightTracker
 from raftchaos.analytics.recording.buckets import RESOLUTIONS, retention_seconds
 from raftchaos.analytics.recording.events import MAX_TIMESTAMP
@@ -113,9 +113,12 @@ class AdvancedAnalyticsEngine:
         self.control_groups = ControlGroups()
         """The last hour of request outcomes, split into requests that got a fault and those that did not."""
         self._incident_detector = IncidentDetector(analytics, node)
-        self.insight_tracker = InsightTracker(recorded_objectives(parse_objectives(objectives or {})))
-        """The current and past insights, and the reason why a metric has none."""
         self.affected_periods = self._incident_detector.affected_periods
+        self.insight_tracker = InsightTracker()
+        self.insights = RecordedInsights(
+            self.insight_tracker, self.affected_periods, recorded_objectives(parse_objectives(objectives or {}))
+        )
+        """The current and past insights, and the reason why a metric has none."""
         self._usual_latency_by_proxy: dict[str | None, float] = {}
         # When the usual latency was last computed, in minutes since the epoch.
         self._usual_latency_minute = -1
@@ -275,12 +278,12 @@ class AdvancedAnalyticsEngine:
     def generate_insights(self) -> list[Insight]:
         """Compare the forecasts of traffic, errors, latency and resources with their limits, most urgent first.
 
-        Metrics with too little data are omitted; `insight_tracker.missing` gives the reasons.
+        Metrics with too little data are omitted; `insights.missing` gives the reasons.
         """
-        history = self.history()
-        self.insight_tracker.check_due(history)
-        self.insight_tracker.update(fit_all(self.insight_tracker.subjects(history)), history)
-        return self.insight_tracker.current
+        self.insights.begin_round()
+        self.insight_tracker.run_fits()
+        self.insights.end_round()
+        return self.insights.current
 
     # ---- Impact
 
@@ -379,7 +382,7 @@ class AdvancedAnalyticsEngine:
         """
         factors = [
             slowdown_factor(insight.current, insight.usual)
-            for insight in self.insight_tracker.current
+            for insight in self.insights.current
             if insight.metric == with_proxy("latency_p95", proxy)
             and insight.status.is_warning
             and self.analytics.present - insight.made_at <= HEALTH_WINDOW_SECONDS
@@ -422,7 +425,7 @@ class AdvancedAnalyticsEngine:
         candidates = self._by_proxy(metric)
         if len(candidates) == 1:
             return metric
-        for insight in self.insight_tracker.current:
+        for insight in self.insights.current:
             if insight.status.is_warning and insight.metric in candidates:
                 return insight.metric
         present = self.analytics.present

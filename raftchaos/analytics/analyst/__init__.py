@@ -17,7 +17,7 @@ when it is needed, and replaces one that exits or makes no `progress`. `backlog`
 analyst has saved them. `saved_warnings` carries the warnings over a restart. None of them imports numpy.
 
 In the analyst, `__main__` lowers the priority of the process, `loop` reads the socket and runs the timers, and
-`service` handles the messages. `insight_updater` and `objective_updater` schedule the forecasts.
+`service` handles the messages. `insight_updater` schedules the forecasts.
 `statistics_process` runs statsmodels in short-lived child processes, for which the analyst never waits. `paused_state`
 encodes what the analyst has learned.
 """

@@ -6,11 +6,13 @@ model. Its models are then fitted hourly, or sooner if readings leave them, and 
 
 from __future__ import annotations
 
-import logging
 import math
+import time
 from collections import Counter
-from collections.abc import Mapping
+from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from raftchaos.analytics.analyses import MIN_FORECAST_READINGS
 from raftchaos.analytics.analyst.protocol import HOST_READING_INTERVAL_SECONDS
@@ -25,18 +27,16 @@ from raftchaos.analytics.insights.expectation import (
     needs_assessment,
     seconds_valid,
 )
-from raftchaos.analytics.insights.metric_model import LIFETIME_PER_HISTORY, MAX_LIFETIME_SECONDS, MetricModel, Subject
+from raftchaos.analytics.insights.metric_model import LIFETIME_PER_HISTORY, MAX_LIFETIME_SECONDS, MetricModel
 from raftchaos.analytics.insights.model_expectation import expectation_of, expected_values, recent_readings
-from raftchaos.analytics.insights.tracker import InsightTracker
-from raftchaos.analytics.recording.recovery import AffectedPeriods
+from raftchaos.analytics.insights.recorded import RecordedInsights
+from raftchaos.analytics.insights.tracker import Fit, InsightTracker
 from raftchaos.analytics.results.analyst_report import LatestComponents
 from raftchaos.analytics.results.views import NoInsightReason
 from raftchaos.common.errors import AnalystUnavailable, RaftchaosError, UsageError
 
-log = logging.getLogger("raftchaos.analytics")
-
 UPDATE_INTERVAL_SECONDS: Final = 300.0
-"""The models are fitted this often unless the host is calm. That costs up to one percent of a core."""
+"""The recorded metrics are fitted this often unless the host is calm. That costs up to one percent of a core."""
 MIN_UPDATE_INTERVAL_SECONDS: Final = 120.0
 """The models are fitted after this time already if readings have left a forecast."""
 REFRESH_INTERVAL_SECONDS: Final = 30.0
@@ -48,6 +48,10 @@ _EARLY_REFIT_SECONDS: Final = 600.0
 _URGENT_REFIT_SECONDS: Final = 20.0
 """A rise counts as a regime only after three minutes. If a disk fills sooner, only a new model can announce that."""
 _CPU_REFIT_SECONDS: Final = 1800.0  # CPU usage leaves its forecast with every job.
+_REFRESH_SECONDS_PER_TICK: Final = 0.5  # The series that are left wait for the next tick.
+_ROUND_GRACE_SECONDS: Final = 60.0
+"""The objectives wait this much longer for a round of the recorded metrics, which saves a start of statsmodels."""
+_PROCESS_RETRY_SECONDS: Final = 30.0  # After the process has failed, it is not started again for each waiting series.
 _TRAFFIC_PAUSE_SECONDS: Final = 3600
 _RETRY_SECONDS: Final = 300.0  # A file system that does not answer is looked at again after this time.
 
@@ -72,13 +76,15 @@ def _fit_interval(model: MetricModel, expectation: Expectation, now: float) -> f
 class InsightUpdater:
     """Keeps the insights of a tracker current, and is their source of requests for a `ModelFitter`."""
 
-    def __init__(self, tracker: InsightTracker, affected_periods: AffectedPeriods) -> None:
+    def __init__(self, tracker: InsightTracker, recorded: RecordedInsights) -> None:
         self._tracker = tracker
-        self._affected_periods = affected_periods
-        # What the running update has yet to fit, and its results so far.
-        self._unfitted: list[Subject] = []
-        self._results: dict[str, MetricModel | RaftchaosError] = {}
-        self._started_at = -math.inf
+        self._recorded = recorded
+        self._now = -math.inf
+        self._paused_until = -math.inf
+        self._objective_round_at = -math.inf
+        self._round_results: list[MetricModel | RaftchaosError] | None = None  # None between the recording's rounds.
+        self._requested_at = -math.inf
+        self._started_at = -math.inf  # When the last round that fitted a recorded metric was requested.
         self._checked_at = -math.inf
         self._refreshed_at = -math.inf
         self._calm_fit_interval: float | None = None  # None unless the host is calm.
@@ -98,28 +104,29 @@ class InsightUpdater:
         self.failure_counts: Counter[str] = Counter()
         """How often an update left a metric without an insight, by `NoInsightReason`."""
 
-    def tick(self, now: float) -> None:
-        """Refresh the insights and start an update, each when due. `now` is in seconds on a monotonic clock."""
+    def tick(self, now: float, *, is_fitter_running: bool = False) -> None:
+        """Refresh the insights and begin rounds of fits, each when due. `now` is in seconds on a monotonic clock."""
+        self._now = now
         if now - self._checked_at >= PROMPT_REFRESH_INTERVAL_SECONDS:
             self._checked_at = now
-            history = History.without_faults(self._affected_periods)
             is_due = self._is_filling or now - self._refreshed_at >= REFRESH_INTERVAL_SECONDS
-            if not (is_due or self._tracker.may_change_suddenly(history)):
-                return
-            self._refreshed_at = now
-            self._tracker.check_due(history)
-            self._tracker.refresh(history)
-            self.plan(now)
-            if not self._unfitted and self._is_fit_due(now):
-                self._start(history, now)
-                self.plan(now)
-            self.components = self._tracker.latest_components(history.recording)
+            if is_due or self._recorded.may_change_suddenly():
+                self._refresh_recording(now)
+        deadline = time.monotonic() + _REFRESH_SECONDS_PER_TICK
+        for series in self._tracker.waiting_for_refresh():
+            self._tracker.refresh(series)
+            if time.monotonic() > deadline:
+                break
+        interval = MIN_UPDATE_INTERVAL_SECONDS if is_fitter_running else UPDATE_INTERVAL_SECONDS + _ROUND_GRACE_SECONDS
+        if now - self._objective_round_at >= interval:
+            self._objective_round_at = now
+            self._tracker.begin_round(self._tracker.objective_series)
 
     def idle_seconds(self, now: float) -> float:
         """Return how long nothing needs to be fitted or assessed if the readings agree with `expectations`."""
         if self._has_new_models:
             self.plan(now)
-        return 0.0 if self._unfitted else max(0.0, self._idle_until - now)
+        return max(0.0, self._idle_until - now) if self._round_results is None else 0.0
 
     def plan(self, now: float) -> None:
         """Decide from the newest readings whether the host is calm, and when the insights need work again."""
@@ -128,41 +135,58 @@ class InsightUpdater:
         self._idle_until = now
         self._is_filling = False
         self.expectations = ()
-        history = History.without_faults(self._affected_periods)
+        history = self._recorded.history()
         if not self._may_be_calm(history):
             return
         present = history.recording.present
-        models = self._tracker.models
-        expectations = [expectation_of(insight, models[insight.metric], history) for insight in self._tracker.current]
+        expectations = []
+        interval = MAX_LIFETIME_SECONDS
+        for series, insight in self._recorded.listed:
+            if series.model is None:
+                return  # This is a warning from before a restart.
+            expectation = expectation_of(insight, series.model, history)
+            expectations.append(replace(expectation, is_reported=series.missing is None))
+            interval = min(interval, _fit_interval(series.model, expectation, present))
         self._is_filling = any(is_filling(expectation, present) for expectation in expectations)
-        intervals = (
-            _fit_interval(models[expectation.insight.metric], expectation, present) for expectation in expectations
-        )
-        interval = min(intervals, default=MAX_LIFETIME_SECONDS)
         self._calm_fit_interval = interval
         self.expectations = tuple(expectations)
         if any(needs_assessment(expectation, present) for expectation in expectations):
             return
         waits = [
             self._started_at + interval - now if expectations else interval,
-            *(seconds_valid(insight, present) for insight in self._tracker.current),
+            *(seconds_valid(expectation.insight, present) for expectation in expectations),
             *(self._seconds_until_modeled(metric, history) for metric in history.recording.resources()),
         ]
         self._idle_until = now + min(seconds for seconds in waits if seconds is not None)
 
     def next_request(self) -> FitRequest | None:
-        """Return the next fit of the running update, if any."""
-        return FitRequest(self._unfitted[0], self._finish_fit) if self._unfitted else None
+        """Return the most urgent fit, if any."""
+        fit = None if self._now < self._paused_until else self._tracker.next_fit()
+        if fit is not None and fit.series.objective is None:
+            self._started_at = self._requested_at
+            self._round_results = self._round_results or []
+        if self._round_results is not None and not any(series.is_fit_due for series in self._tracker.recorded_series):
+            self._end_round(self._round_results)
+        return None if fit is None else FitRequest(fit.subject, partial(self._finish_fit, fit))
+
+    def _refresh_recording(self, now: float) -> None:
+        self._refreshed_at = now
+        self._recorded.refresh()
+        self.plan(now)
+        if self._round_results is None and self._is_fit_due(now):
+            self._recorded.begin_round()
+            self._requested_at = now
+            self._round_results = []
+        self.components = self._recorded.latest_components()
 
     def _may_be_calm(self, history: History) -> bool:
         """Return whether there is no traffic and no recent fault, and no model is awaited."""
         present = history.recording.present
-        tracker = self._tracker
-        lacks_model = {NoInsightReason.MODEL_PENDING, NoInsightReason.MODEL_FAILED} & set(tracker.missing.values())
+        lacks_model = {NoInsightReason.MODEL_PENDING, NoInsightReason.MODEL_FAILED} & set(
+            self._recorded.missing.values()
+        )
         if self.is_stuck or self.is_restoring or lacks_model:
             return False
-        if any(insight.metric not in tracker.models for insight in tracker.current):
-            return False  # This is a warning from before a restart.
         if any(end > present - LATEST_SECONDS for _, end in history.excluded):
             return False
         requests = history.recording.series("requests", max(0.0, present - _TRAFFIC_PAUSE_SECONDS), present)
@@ -171,46 +195,36 @@ class InsightUpdater:
     def _is_fit_due(self, now: float) -> bool:
         if self._calm_fit_interval is not None:
             return now - self._started_at >= self._calm_fit_interval
-        is_outdated = self.is_stuck or bool(self._tracker.outdated_metrics)
+        is_outdated = self.is_stuck or any(series.is_outdated for series in self._tracker.recorded_series)
         return is_fit_due(now - self._started_at, is_outdated=is_outdated)
 
     def _seconds_until_modeled(self, metric: str, history: History) -> float | None:
         """Return when a resource without an insight may have the readings for one, or None if it does not wait."""
-        reason = self._tracker.missing.get(metric)
+        reason = self._recorded.missing.get(metric)
         if reason is NoInsightReason.TOO_FEW_READINGS:
             count = len(recent_readings(history, metric))
             return min(_RETRY_SECONDS, (MIN_FORECAST_READINGS - count) * HOST_READING_INTERVAL_SECONDS)
-        return None if reason is None else _RETRY_SECONDS
+        return None if reason in (None, NoInsightReason.HISTORY_CUT) else _RETRY_SECONDS
 
-    def _start(self, history: History, now: float) -> None:
-        subjects = self._tracker.subjects(history)
-        if not subjects:
-            self._tracker.update({}, history)
-            self.is_restoring = False
-            return
-        self._started_at = now
-        self._unfitted = subjects
-        self._results = {}
-
-    def _finish_fit(self, result: MetricModel | RaftchaosError) -> None:
-        self._results[self._unfitted.pop(0).metric] = result
+    def _finish_fit(self, fit: Fit, result: MetricModel | RaftchaosError) -> None:
+        self._tracker.finish_fit(fit, result)
         if isinstance(result, AnalystUnavailable):
-            self._results |= {subject.metric: result for subject in self._unfitted}
-            self._unfitted = []
-        if not self._unfitted:
-            self._store(self._results)
+            self._paused_until = self._now + _PROCESS_RETRY_SECONDS
+        if fit.series.objective is None and self._round_results is not None:
+            self._round_results.append(result)
+            if isinstance(result, AnalystUnavailable):
+                self._end_round(self._round_results)
 
-    def _store(self, results: Mapping[str, MetricModel | RaftchaosError]) -> None:
-        for metric, result in results.items():
-            if isinstance(result, RaftchaosError):
-                log.warning("could not forecast %s: %s", metric, result)
+    def _end_round(self, results: list[MetricModel | RaftchaosError]) -> None:
+        """Account for the fits of the recorded metrics, once none is waiting or their process has failed."""
+        self._round_results = None
         self.is_restoring = False
         self._has_new_models = True
-        has_process_failed = any(isinstance(result, AnalystUnavailable) for result in results.values())
-        has_fit_ended = any(isinstance(result, MetricModel | UsageError) for result in results.values())
-        self.is_stuck = has_process_failed or not has_fit_ended
-        history = History.without_faults(self._affected_periods)
-        self._tracker.update(results, history)
-        self.components = self._tracker.latest_components(history.recording)
-        self.insight_count += len(self._tracker.current)
-        self.failure_counts.update(map(str, self._tracker.missing.values()))
+        if not results:
+            return
+        has_fit_ended = any(isinstance(result, MetricModel | UsageError) for result in results)
+        self.is_stuck = isinstance(results[-1], AnalystUnavailable) or not has_fit_ended
+        self._recorded.end_round()
+        self.components = self._recorded.latest_components()
+        self.insight_count += len(self._recorded.current)
+        self.failure_counts.update(map(str, self._recorded.missing.values()))

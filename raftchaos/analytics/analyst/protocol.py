@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from raftchaos.analytics.insights.expectation import Expectation
+from raftchaos.analytics.lifetimes import Lifetime
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
@@ -135,6 +136,10 @@ class ObjectiveReadings(Record, frozen=True, tag=True):
     """Whether the whole history has now been sent, so that models can be fitted."""
     idle_series: tuple[dict[str, str], ...] = ()
     """The labels of the series that exist at present but are NaN, as a ratio is without traffic."""
+    infinite_series: tuple[dict[str, str], ...] = ()
+    """The labels of the series that are infinite at present, as a share of no limit is."""
+    ended_series: tuple[Lifetime, ...] = ()
+    """With `completes_history`, the series of the history that were not sent, because they have ended."""
 
 
 class ClusterFaults(Record, frozen=True, tag=True):

@@ -19,7 +19,6 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from raftchaos.analytics.analyst.insight_updater import InsightUpdater
-from raftchaos.analytics.analyst.objective_updater import ObjectiveUpdater
 from raftchaos.analytics.analyst.paused_state import AnalystState, decode_state, encode_state
 from raftchaos.analytics.analyst.protocol import (
     ClusterEvent,
@@ -44,8 +43,8 @@ from raftchaos.analytics.analyst.protocol import (
 from raftchaos.analytics.analyst.saved_warnings import load_warnings, save_warnings
 from raftchaos.analytics.analyst.statistics_process import Job, ModelFitter, StatisticsPool, StatisticsProcess
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
+from raftchaos.analytics.objectives.assigned import AssignedObjectives
 from raftchaos.analytics.objectives.queries import ObjectiveQueries
-from raftchaos.analytics.objectives.tracker import ObjectiveTracker
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.results.analyst_report import AnalystReport, ProxyLatency
 from raftchaos.analytics.results.objectives import ObjectiveAnalysisResponse, select_series
@@ -122,16 +121,15 @@ class AnalystService:
         self._engine = self._state.engine
         self._insight_updater = self._state.insight_updater
         self._statistics: StatisticsPool[Query] = StatisticsPool(clock)
-        self._objectives = ObjectiveTracker(node)
-        self._objective_updater = ObjectiveUpdater(self._objectives, clock)
-        self._fitter = ModelFitter([self._insight_updater.next_request, self._objective_updater.next_request])
+        self._objectives = AssignedObjectives(node, self._engine.insight_tracker, clock)
+        self._fitter = ModelFitter(self._insight_updater.next_request)
         self._last_wall_time = clock.wall()
         self._saved_at = self._analyzed_at = clock.boot()
         self._is_save_failing = False
         self._observation_count = 0
         self._saved_observation_count = 0
         self._report = AnalystReport(
-            insights=tuple(self._engine.insight_tracker.current), is_restoring=self._insight_updater.is_restoring
+            insights=tuple(self._engine.insights.current), is_restoring=self._insight_updater.is_restoring
         )
         if paused_state is not None:
             self._recording.resume(paused_state.proxy_directory)
@@ -142,7 +140,6 @@ class AnalystService:
             self._record_observations(start.backlog, after=recorded_until if has_overlap else -math.inf)
         engine = self._engine
         recording = self._recording
-        tracker = engine.insight_tracker
         common_fields = self._common_fields
         self._query_handlers: dict[str, Callable[..., AnalyticsResponse]] = {
             "anomalies": lambda since: Anomalies(
@@ -155,7 +152,10 @@ class AnalystService:
             "objective": self._objective_analysis,
             "objectiveAnomalies": self._objective_anomalies,
             "insights": lambda: Insights(
-                insights=tuple(tracker.current), past=tuple(tracker.past), missing=tracker.missing, **common_fields()
+                insights=tuple(engine.insights.current),
+                past=tuple(engine.insights.past),
+                missing=engine.insights.missing,
+                **common_fields(),
             ),
             "impact": lambda **arguments: ImpactResponse(impact=tuple(engine.impact(**arguments)), **common_fields()),
         }
@@ -234,7 +234,7 @@ class AnalystService:
 
     def take_objective_reports(self) -> list[ObjectiveReport]:
         """Return a report for each objective that has changed since the last call."""
-        return self._objective_updater.take_reports()
+        return self._objectives.take_reports()
 
     def tick(self) -> AnalystReport:
         """Analyze completed minutes and return the current report. Also save the recording and forecast when due."""
@@ -277,10 +277,10 @@ class AnalystService:
 
     def _initial_state(self, objectives: Mapping[str, float] | None) -> AnalystState:
         engine = AdvancedAnalyticsEngine(self._recording, self._node, objectives=objectives)
-        engine.insight_tracker.restore(self._saved_warnings, self._clock.wall())
+        engine.insights.restore(self._saved_warnings, self._clock.wall())
         return AnalystState(
             engine=engine,
-            insight_updater=InsightUpdater(engine.insight_tracker, engine.affected_periods),
+            insight_updater=InsightUpdater(engine.insight_tracker, engine.insights),
             proxy_directory=self._recording.proxy_directory,
             started_at=self._clock.wall(),
         )
@@ -406,13 +406,12 @@ class AnalystService:
     def _analyze(self, now: float) -> AnalystReport:
         anomalies = self._engine.get_anomalies(self._state.started_at - limits.MAX_EVENT_CLOCK_SKEW)
         self._count_new_anomalies(anomalies)
-        self._insight_updater.tick(now)
-        self._objective_updater.tick(is_fitter_running=self._fitter.process is not None)
+        self._insight_updater.tick(now, is_fitter_running=self._fitter.process is not None)
         self._fitter.advance(now)
         unexplained = [anomaly for anomaly in anomalies if not anomaly.expected]
-        tracker = self._engine.insight_tracker
+        insights = self._engine.insights
         # An error ratio of at most 1 means that the actual value was inside the forecast's 95% interval.
-        error_ratios = [insight.error_ratio for insight in tracker.past if insight.error_ratio is not None]
+        error_ratios = [insight.error_ratio for insight in insights.past if insight.error_ratio is not None]
         return AnalystReport(
             anomalies=tuple((*key, count) for key, count in sorted(self._state.anomaly_counts.items())),
             max_severity=self._engine.max_severity(),
@@ -431,8 +430,8 @@ class AnalystService:
             forecast_coverage=sum(error_ratio <= 1 for error_ratio in error_ratios) / len(error_ratios)
             if error_ratios
             else math.nan,
-            trends_per_hour=tracker.trends_per_hour(),
-            insights=tuple(tracker.current),
+            trends_per_hour=insights.trends_per_hour(),
+            insights=tuple(insights.current),
             is_restoring=self._insight_updater.is_restoring,
             is_stuck=self._insight_updater.is_stuck,
             components=self._insight_updater.components,

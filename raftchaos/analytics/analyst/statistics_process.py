@@ -13,8 +13,7 @@ import logging
 import socket
 import subprocess
 import sys
-from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass
 from multiprocessing.connection import Connection  # noqa: TID251 - it only frames messages, and starts nothing
 from typing import Any, Final, Generic, NamedTuple, TypeVar
@@ -204,13 +203,10 @@ class FitRequest(NamedTuple):
 
 
 class ModelFitter:
-    """Fits the models of all metrics in one process, which exists only while there is work.
+    """Fits the models of all metrics in one process, which exists only while there is work."""
 
-    It takes one request at a time from each of its sources in turn, so that none waits for the backlog of another.
-    """
-
-    def __init__(self, sources: Iterable[Callable[[], FitRequest | None]]) -> None:
-        self._sources = deque(sources)
+    def __init__(self, next_request: Callable[[], FitRequest | None]) -> None:
+        self._next_request = next_request
         self._running: FitRequest | None = None
         self.process: StatisticsProcess | None = None
         """The process, while it works. Call `advance` when it becomes readable, and also about every second."""
@@ -240,13 +236,6 @@ class ModelFitter:
         self._running = None
         if process is not None:
             process.close()
-
-    def _next_request(self) -> FitRequest | None:
-        for source in list(self._sources):
-            self._sources.rotate(-1)
-            if (request := source()) is not None:
-                return request
-        return None
 
     def _finish(self, request: FitRequest, process: StatisticsProcess) -> None:
         self._running = None

@@ -322,7 +322,9 @@ class AnalystProcess(ChildProcess):
             return
         self._report = replace(
             self._report,
-            insights=tuple(carried_forward(expectation, reading.at) for expectation in expectations),
+            insights=tuple(
+                carried_forward(expectation, reading.at) for expectation in expectations if expectation.is_reported
+            ),
             components={
                 expectation.insight.metric: latest_components(expectation, reading.at) for expectation in expectations
             },

@@ -9,5 +9,7 @@
 - `wording` turns that decision into a summary and a recommendation.
 - `expectation` checks new readings against an insight without numpy, and keeps it current while they agree.
 - `model_expectation` derives the input of that check from a model.
-- `tracker` chooses the proxies and endpoints to assess, keeps the current insights, and checks the past ones.
+- `tracked_series` keeps the model and the insight of one series current, whatever its source is.
+- `tracker` decides which series of the host, the proxies and the objectives to fit and to assess next.
+- `recorded` chooses the recorded metrics and endpoints to assess, lists their insights, and checks the past ones.
 """

@@ -63,6 +63,8 @@ class Expectation(Record, frozen=True, kw_only=True):
     """The readings of the last `MEMORY_SECONDS`, oldest first. A metric of traffic has none, since there is none."""
     trend: float
     """The trend component of the model."""
+    is_reported: bool = True
+    """Whether users see the insight. The readings are also checked if its history is too short for that."""
 
     def with_reading(self, reading: Reading) -> Expectation:
         """Return the expectation with a new reading, and without those that have become too old."""

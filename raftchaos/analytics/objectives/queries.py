@@ -11,9 +11,9 @@ from raftchaos.analytics.engine import MINUTE, to_metric_series
 from raftchaos.analytics.forecasts.decomposition import requested_periods
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.history import recent_part
+from raftchaos.analytics.objectives.assigned import TrackedObjective
+from raftchaos.analytics.objectives.objective_series import ObjectiveSeries
 from raftchaos.analytics.objectives.readings import at_step, usable_part
-from raftchaos.analytics.objectives.tracked_series import TrackedSeries
-from raftchaos.analytics.objectives.tracker import TrackedObjective
 from raftchaos.analytics.results.objectives import select_series
 from raftchaos.analytics.results.views import Decomposition, Forecast, MetricSeries, Trend
 from raftchaos.analytics.series import Series
@@ -56,7 +56,7 @@ class ObjectiveQueries:
         raw = at_step(tracked.readings.since(start).between(start, end), int(series.step))
         faults = sorted(
             (fault.start, end if fault.end is None else fault.end)
-            for fault in self._objective.fault_periods.faults
+            for fault in self._objective.query.fault_periods.faults
             if fault.start < end
         )
         return partial(decompose_metric, tracked.descriptor(), series, raw, periods, faults)
@@ -76,8 +76,8 @@ class ObjectiveQueries:
         series = self._fault_free(tracked, start, end, step)
         return partial(forecast_metric, tracked.descriptor(), series, end, horizon * MINUTE, periods)
 
-    def _find(self, metric: str) -> TrackedSeries:
-        by_name = {series.metric: series for series in self._objective.active_series()}
+    def _find(self, metric: str) -> ObjectiveSeries:
+        by_name = {series.metric: series for series in self._objective.active_series}
         names = select_series(metric, list(by_name))
         if len(names) > 1:
             raise UsageError(
@@ -85,17 +85,17 @@ class ObjectiveQueries:
             )
         return by_name[names[0]]
 
-    def _fault_free(self, tracked: TrackedSeries, start: float, end: float, step: int | None) -> Series:
-        if not self._objective.has_history:
+    def _fault_free(self, tracked: ObjectiveSeries, start: float, end: float, step: int | None) -> Series:
+        if not self._objective.query.history_count:
             raise UsageError(f"the history of {tracked.metric} is still being fetched", hint="try again in a minute")
         if tracked.is_stale(end):
             age_minutes = (end - tracked.readings.newest_at) / MINUTE
             raise UsageError(
                 f"{tracked.metric} is stale: its last reading is {age_minutes:.0f} minutes old",
-                hint="check that Prometheus is reachable, and still scrapes the target",
+                hint="`raftchaos analytics insights` says why",
             )
         raw = tracked.readings.since(start).between(start, end)
-        fault_free = self._objective.fault_periods.removed_from(raw)
+        fault_free = self._objective.query.fault_periods.removed_from(raw)
         series = usable_part(fault_free) if step is None else recent_part(at_step(fault_free, step))
         if series.reading_count < MIN_READINGS:
             raise UsageError(

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, HISTORY_STEP, RECENT_STEPS
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.history import recent_part
+from raftchaos.analytics.lifetimes import Lifetime
 from raftchaos.analytics.recording.faults import AFTERMATH_SECONDS, KnownFault
 from raftchaos.analytics.series import MAX_MAGNITUDE, Floats, Series
 
@@ -65,6 +66,11 @@ class Readings:
     def step(self) -> int:
         """The seconds between two recent readings."""
         return self._recent.step
+
+    @property
+    def lifetime(self) -> Lifetime:
+        """The times of the earliest and the newest reading."""
+        return Lifetime(self.first_at, self.newest_at)
 
     def add(self, start: int, step: int, values: Floats) -> None:
         """Store `values`, which are `step` seconds apart from `start` on. A gap overwrites nothing."""

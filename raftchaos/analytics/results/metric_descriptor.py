@@ -27,3 +27,8 @@ class MetricDescriptor:
     """The resource of the peer's host whose usage the metric is, if any."""
     objective: str | None = None
     """The name of the objective whose query returns the metric. A recorded metric has none."""
+
+    @property
+    def is_exhaustible(self) -> bool:
+        """Whether the metric is an amount that builds up and can run out, and not a load that comes and goes."""
+        return self.kind is ObjectiveKind.SATURATION and self.resource != "cpu"

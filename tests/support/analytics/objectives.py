@@ -8,16 +8,31 @@ from typing import Any
 import numpy as np
 
 from raftchaos.analytics.analyst.protocol import HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
-from raftchaos.analytics.insights.metric_model import fit_all
-from raftchaos.analytics.objectives.tracker import ObjectiveTracker
+from raftchaos.analytics.insights.tracker import InsightTracker
+from raftchaos.analytics.objectives.assigned import AssignedObjectives
 from raftchaos.analytics.series import Floats
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
 from raftchaos.probes.metrics.queries import PackedSeries
+from tests.support.fakes.fake_clock import FakeClock
 
 DAY = 86_400
 NOW = 20_000 * DAY
 Shape = Callable[[Floats], Floats]
 """Returns the readings for times in seconds from `NOW`."""
+
+
+class SimulatedObjectives(AssignedObjectives):
+    """The objectives of a peer, with a tracker and a clock of their own."""
+
+    def __init__(self) -> None:
+        self.clock = FakeClock(NOW)
+        self.insight_tracker = InsightTracker()
+        super().__init__("node-1", self.insight_tracker, self.clock)
+
+    def queue_refits(self, now: float) -> None:
+        """Begin a round of fits at the time `now`."""
+        refresh(self, now)
+        self.insight_tracker.begin_round(self.insight_tracker.objective_series)
 
 
 def objective(name: str, kind: ObjectiveKind = ObjectiveKind.SATURATION, **limits: Any) -> Objective:
@@ -53,18 +68,14 @@ def history(name: str, shapes: Mapping[str, Shape], seconds: int = 4 * DAY, **fi
     ]
 
 
-def refresh(tracker: ObjectiveTracker, now: float = NOW) -> None:
+def refresh(tracker: SimulatedObjectives, now: float = NOW) -> None:
     """Assess all series that need it."""
-    tracker.queue_stale_series(now)
-    while tracker.refresh_next(now):
-        pass
+    tracker.clock.now = now
+    for series in tracker.insight_tracker.waiting_for_refresh():
+        tracker.insight_tracker.refresh(series)
 
 
-def fit(tracker: ObjectiveTracker, now: float = NOW) -> list[str]:
+def fit(tracker: SimulatedObjectives, now: float = NOW) -> list[str]:
     """Do all work that is waiting, and return the names of the series that were fitted."""
     refresh(tracker, now)
-    fitted = []
-    while job := tracker.next_fit(now):
-        tracker.finish_fit(job, fit_all([job.subject])[job.subject.metric], now)
-        fitted.append(job.subject.metric)
-    return fitted
+    return tracker.insight_tracker.run_fits()

@@ -74,9 +74,9 @@ class SimulatedHost:
         self.deliver()
         updater = self.service._insight_updater
         updater.tick(self.clock.boot())
-        if updater.next_request() is not None:
-            self.fit_times.append(self.elapsed)
         while request := updater.next_request():
+            if self.elapsed not in self.fit_times:
+                self.fit_times.append(self.elapsed)
             request.on_done(fit_all([request.subject])[request.subject.metric])
         self.supervisor._on_message(self.service.tick())
         self.deliver()

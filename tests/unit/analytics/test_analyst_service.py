@@ -58,7 +58,7 @@ def test_forecasts_are_reported_with_their_outcomes_and_failures(tmp_path: Path)
         clock.now += 7 * 60
         record_traffic(service._recording, 6, 13)
         report = service.tick()
-    due = next(insight for insight in service._engine.insight_tracker.past if insight.metric == "requests")
+    due = next(insight for insight in service._engine.insights.past if insight.metric == "requests")
     assert due.low < due.predicted < due.high
     assert due.actual is not None
     assert 100 < due.actual < 400

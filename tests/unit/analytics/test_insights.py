@@ -13,7 +13,7 @@ import pytest
 
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from raftchaos.analytics.insights.metric_model import fit_all
-from raftchaos.analytics.insights.tracker import with_outcome
+from raftchaos.analytics.insights.recorded import with_outcome
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.recorded_metrics import TRAFFIC_METRICS
 from raftchaos.analytics.results.views import Insight, InsightStatus, Limit, NoInsightReason
@@ -34,25 +34,25 @@ def warnings_of(engine: AdvancedAnalyticsEngine) -> list[Insight]:
 
 
 def refreshed(engine: AdvancedAnalyticsEngine) -> dict[str, Insight]:
-    engine.insight_tracker.refresh(engine.history())
-    return {insight.metric: insight for insight in engine.insight_tracker.current}
+    engine.insights.refresh()
+    return {insight.metric: insight for insight in engine.insights.current}
 
 
-def is_outdated(engine: AdvancedAnalyticsEngine) -> bool:
+def outdated_metrics(engine: AdvancedAnalyticsEngine) -> set[str]:
     refreshed(engine)
-    return bool(engine.insight_tracker.outdated_metrics)
+    return {metric for metric, series in engine.insights.series.items() if series.is_outdated}
 
 
 def test_steady_traffic_has_insights_after_six_minutes() -> None:
     engine = engine_after(4)
     assert engine.generate_insights() == []
-    assert not is_outdated(engine)
+    assert not outdated_metrics(engine)
     record_traffic(engine.analytics, 4, 6)
-    assert is_outdated(engine)
+    assert outdated_metrics(engine)
     insights = engine.generate_insights()
     assert {insight.metric: insight.status for insight in insights} == dict.fromkeys(TRAFFIC_METRICS, InsightStatus.OK)
     assert all(insight.horizon_seconds <= 360 for insight in insights)
-    assert engine.insight_tracker.missing["cpu_percent"] is NoInsightReason.TOO_FEW_READINGS
+    assert engine.insights.missing["cpu_percent"] is NoInsightReason.TOO_FEW_READINGS
 
 
 def test_a_rise_toward_an_objective_is_announced_with_its_time() -> None:
@@ -95,9 +95,9 @@ def test_a_warning_is_listed_once_and_clears_with_its_cause(degraded: Traffic, m
     engine = engine_after(56, lambda minute: degraded if minute >= 50 else Traffic())
     (warning,) = warnings_of(engine)
     assert (warning.metric, warning.status, warning.limit.side) == (metric, InsightStatus.BREACHED, side)
-    assert not is_outdated(engine)
+    assert not outdated_metrics(engine)
     record_traffic(engine.analytics, 56, 60)
-    assert is_outdated(engine)
+    assert outdated_metrics(engine)
     assert warnings_of(engine) == []
 
 
@@ -108,7 +108,7 @@ def test_an_active_fault_causes_no_warning_and_a_long_one_suspends_the_insights(
     assert {insight.status for insight in engine.generate_insights()} == {InsightStatus.OK}
     record_traffic(engine.analytics, 55, 65, lambda minute: broken)
     assert engine.generate_insights() == []
-    assert engine.insight_tracker.missing["error_ratio"] is NoInsightReason.NO_RECENT_READINGS
+    assert engine.insights.missing["error_ratio"] is NoInsightReason.NO_RECENT_READINGS
 
 
 @pytest.mark.simulation
@@ -131,7 +131,7 @@ def test_an_objective_for_an_unknown_endpoint_is_reported() -> None:
     metric = 'latency_p95{endpoint="GET /typo"}'
     engine = engine_after(1, lambda minute: Traffic(), **{metric: 300})
     engine.generate_insights()
-    assert engine.insight_tracker.missing[metric] is NoInsightReason.UNKNOWN_ENDPOINT
+    assert engine.insights.missing[metric] is NoInsightReason.UNKNOWN_ENDPOINT
 
 
 @pytest.mark.simulation
@@ -139,8 +139,8 @@ def test_insights_are_compared_with_what_happened() -> None:
     engine = engine_after(6)
     engine.generate_insights()
     record_traffic(engine.analytics, 6, 13, lambda minute: Traffic(latency_p95=1000))
-    engine.insight_tracker.check_due(engine.history())
-    past = {insight.metric: insight for insight in engine.insight_tracker.past}
+    engine.insights.refresh()
+    past = {insight.metric: insight for insight in engine.insights.past}
     assert past["error_ratio"].error_ratio == 0
     latency = past["latency_p95"]
     assert latency.actual == pytest.approx(1000, rel=0.2)
@@ -170,9 +170,9 @@ def test_the_components_follow_a_short_season_between_updates() -> None:
 
     engine = engine_after(21, traffic_at)
     engine.generate_insights()
-    assert engine.insight_tracker.latest_components(engine.analytics)["latency_p95"].seasonal > 15
+    assert engine.insights.latest_components()["latency_p95"].seasonal > 15
     record_traffic(engine.analytics, 21, 24, traffic_at)
-    assert engine.insight_tracker.latest_components(engine.analytics)["latency_p95"].seasonal < -15
+    assert engine.insights.latest_components()["latency_p95"].seasonal < -15
 
 
 def test_the_interval_of_a_constant_gauge_includes_its_next_rounded_value() -> None:
@@ -204,7 +204,7 @@ def test_readings_that_leave_the_forecast_change_the_insight_without_a_new_model
     assert insight.made_at == pytest.approx(START + 58 * 60, abs=10)
     readings = engine.series("latency_p95", START + 60 * 56, START + 60 * 58, round(insight.step_seconds)).values
     assert insight.current in readings
-    assert engine.insight_tracker.outdated_metrics == {"latency_p95"}
+    assert outdated_metrics(engine) == {"latency_p95"}
 
 
 @pytest.mark.parametrize("rise_minutes", sweep([3, 20], quick=[20]))
@@ -285,7 +285,7 @@ def test_creeping_errors_are_announced_before_their_objective() -> None:
 def test_enough_readings_without_a_model_are_not_called_too_few() -> None:
     engine = engine_after(10)
     assert refreshed(engine) == {}
-    assert engine.insight_tracker.missing["requests"] is NoInsightReason.MODEL_PENDING
+    assert engine.insights.missing["requests"] is NoInsightReason.MODEL_PENDING
 
 
 @pytest.mark.simulation
@@ -294,7 +294,7 @@ def test_an_insight_is_withdrawn_when_its_readings_have_stopped() -> None:
     assert warnings_of(engine)
     record_traffic(engine.analytics, 20, 32, lambda minute: Traffic(requests=0))
     assert "error_ratio" not in refreshed(engine)
-    assert engine.insight_tracker.missing["error_ratio"] is NoInsightReason.NO_RECENT_READINGS
+    assert engine.insights.missing["error_ratio"] is NoInsightReason.NO_RECENT_READINGS
 
 
 @pytest.mark.simulation
@@ -392,7 +392,7 @@ def test_a_falling_metric_is_not_predicted_to_cross_the_limit_that_it_has_just_l
 
 def test_a_refresh_loads_no_library_for_statistics() -> None:
     engine = engine_after(20, lambda minute: Traffic(latency_p95=100 + 8 * minute))
-    models = fit_all(engine.insight_tracker.subjects(engine.history()))
+    models = fit_all([engine.insights.series[metric].subject() for metric in TRAFFIC_METRICS])
     program = """
 import pickle, sys
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
@@ -400,9 +400,12 @@ from tests.support.analytics.traffic import record_traffic
 from tests.support.sweeps import sweep
 engine = AdvancedAnalyticsEngine(record_traffic(ChaosAnalytics(), 0, 20))
 loaded = set(sys.modules)
-engine.insight_tracker.update(pickle.load(sys.stdin.buffer), engine.history())
+models = pickle.load(sys.stdin.buffer)
+engine.insights.begin_round()
+while fit := engine.insight_tracker.next_fit():
+    engine.insight_tracker.finish_fit(fit, models[fit.subject.metric])
 added = [name for name in sys.modules.keys() - loaded if name.startswith("scipy")]
-print(len(engine.insight_tracker.current), *added, *{"statsmodels"} & sys.modules.keys())
+print(len(engine.insights.current), *added, *{"statsmodels"} & sys.modules.keys())
 """
     result = subprocess.run(
         [sys.executable, "-c", program], input=pickle.dumps(models), capture_output=True, check=True

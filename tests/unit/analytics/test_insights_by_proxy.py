@@ -7,12 +7,12 @@ from collections.abc import Callable
 import pytest
 
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
-from raftchaos.analytics.insights.metric_model import fit_all
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.recorded_metrics import base_name, parse_objectives
 from raftchaos.analytics.results.views import Insight, InsightStatus, Limit, NoInsightReason
 from raftchaos.common.errors import AnalystUnavailable, UsageError
 from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from tests.support.analytics.recorded import fit_only
 from tests.support.analytics.traffic import START, Traffic, record_traffic
 
 CACHE = Traffic(requests=6000, latency_p95=2)
@@ -27,10 +27,8 @@ def service_with_cache(minutes: int, web_at: Callable[[float], Traffic]) -> Chao
 
 def insights_of(engine: AdvancedAnalyticsEngine, name: str) -> list[Insight]:
     """Return the insights of the metrics with this name. The others are not fitted, to save time."""
-    tracker = engine.insight_tracker
-    subjects = [subject for subject in tracker.subjects(engine.history()) if base_name(subject.metric) == name]
-    tracker.update(fit_all(subjects), engine.history())
-    return tracker.current
+    fit_only(engine, lambda metric: base_name(metric) == name)
+    return engine.insights.current
 
 
 @pytest.mark.simulation
@@ -56,8 +54,8 @@ def test_an_objective_for_one_proxy_replaces_the_general_one() -> None:
         ("redis", 1, InsightStatus.BREACHED),
         ("web", 300, InsightStatus.OK),
     ]
-    assert engine.insight_tracker.missing['latency_p95{proxy="typo"}'] is NoInsightReason.UNKNOWN_PROXY
-    assert "latency_p95" not in engine.insight_tracker.missing
+    assert engine.insights.missing['latency_p95{proxy="typo"}'] is NoInsightReason.UNKNOWN_PROXY
+    assert "latency_p95" not in engine.insights.missing
 
 
 @pytest.mark.parametrize("text", ['cpu_percent{proxy="a"}=5', 'error_ratio{proxy="a",endpoint="b"}=0.1'])
@@ -109,14 +107,17 @@ def test_a_proxy_that_is_added_or_removed_causes_no_warning_about_its_traffic() 
     record_traffic(recording, 80, 86, proxy="web")
     assert [insight.proxy for insight in insights_of(engine, "requests") if insight.status.is_warning] == ["new"]
     recording.record_bucket(TrafficBucket(START + 86 * 60, endpoints_by_proxy={"web": []}))
-    engine.insight_tracker.refresh(engine.history())
-    assert [insight.proxy for insight in engine.insight_tracker.current] == ["web"]
+    engine.insights.refresh()
+    assert [insight.proxy for insight in engine.insights.current] == ["web"]
 
 
 def test_a_warning_outlasts_a_fit_that_timed_out() -> None:
     engine = AdvancedAnalyticsEngine(service_with_cache(10, lambda _: Traffic(error_ratio=0.5)))
-    warning, _ = insights_of(engine, "error_ratio")
-    engine.insight_tracker.update({WEB_ERRORS: AnalystUnavailable("the analysis took too long")}, engine.history())
-    assert [(insight.metric, insight.status) for insight in engine.insight_tracker.current] == [
-        (warning.metric, InsightStatus.BREACHED)
+    insights_of(engine, "error_ratio")
+    engine.insights.begin_round()
+    while fit := engine.insight_tracker.next_fit():
+        engine.insight_tracker.finish_fit(fit, AnalystUnavailable("the analysis took too long"))
+    assert [(insight.proxy, insight.status) for insight in engine.insights.current] == [
+        ("web", InsightStatus.BREACHED),
+        ("redis", InsightStatus.OK),
     ]

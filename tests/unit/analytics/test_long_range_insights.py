@@ -48,8 +48,8 @@ def continued(engine: AdvancedAnalyticsEngine, minutes: int, usage: dict[str, fl
     """Record more readings, and return the insights without a new fit."""
     for _ in range(minutes):
         engine.analytics.record_file_systems(engine.analytics.present + 60, usage)
-    engine.insight_tracker.refresh(engine.history())
-    return engine.insight_tracker.current
+    engine.insights.refresh()
+    return engine.insights.current
 
 
 @pytest.fixture(scope="module")
@@ -97,7 +97,7 @@ def test_an_objective_holds_for_each_file_system() -> None:
     engine = disk_engine(4, lambda day: 20 + 4 * day, {"disk_percent": 48, with_mountpoint("/typo"): 90})
     (insight,) = engine.generate_insights()
     assert "will exceed its objective of 48 % in 3 days" in insight.summary
-    assert engine.insight_tracker.missing[with_mountpoint("/typo")] is NoInsightReason.UNKNOWN_FILE_SYSTEM
+    assert engine.insights.missing[with_mountpoint("/typo")] is NoInsightReason.UNKNOWN_FILE_SYSTEM
 
 
 @pytest.mark.simulation
@@ -173,7 +173,7 @@ def test_a_damaged_file_of_warnings_is_logged(tmp_path: Path, caplog: pytest.Log
 
 def restarted_engine(warning: Insight) -> AdvancedAnalyticsEngine:
     engine = disk_engine(1 / 24, lambda day: 30)
-    engine.insight_tracker.restore([warning], engine.analytics.present)
+    engine.insights.restore([warning], engine.analytics.present)
     assert continued(engine, 1, {MOUNTPOINT: 30}) == [warning]
     return engine
 

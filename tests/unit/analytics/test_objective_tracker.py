@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS
 from raftchaos.analytics.objectives.queries import ObjectiveQueries
 from raftchaos.analytics.objectives.readings import Readings
-from raftchaos.analytics.objectives.tracker import ObjectiveTracker
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.objective_cascades import find_cascades
 from raftchaos.analytics.results.objectives import SeriesAnalysis, select_series, series_name
@@ -20,26 +19,38 @@ from raftchaos.analytics.results.views import Insight, InsightStatus, NoInsightR
 from raftchaos.analytics.series import Floats
 from raftchaos.analytics.spec.objective import ObjectiveKind
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
-from tests.support.analytics.objectives import DAY, NOW, Shape, fit, history, line, objective, raised, readings, refresh
+from tests.support.analytics.objectives import (
+    DAY,
+    NOW,
+    Shape,
+    SimulatedObjectives,
+    fit,
+    history,
+    line,
+    objective,
+    raised,
+    readings,
+    refresh,
+)
 
 
-def tracking(shapes: Mapping[str, Shape], seconds: int = 4 * DAY, **fields: Any) -> ObjectiveTracker:
-    tracker = ObjectiveTracker("node-1")
+def tracking(shapes: Mapping[str, Shape], seconds: int = 4 * DAY, **fields: Any) -> SimulatedObjectives:
+    tracker = SimulatedObjectives()
     tracker.set_objectives([objective("used", **fields)])
     for message in history("used", shapes, seconds, window_seconds=300):
         tracker.add_readings(message)
     return tracker
 
 
-def results(tracker: ObjectiveTracker) -> tuple[SeriesAnalysis, ...]:
+def results(tracker: SimulatedObjectives) -> tuple[SeriesAnalysis, ...]:
     return tracker.get("used").analysis().series
 
 
-def states(tracker: ObjectiveTracker) -> list[InsightStatus | NoInsightReason | None]:
+def states(tracker: SimulatedObjectives) -> list[InsightStatus | NoInsightReason | None]:
     return [series.insight.status if series.insight else series.missing for series in results(tracker)]
 
 
-def advance(tracker: ObjectiveTracker, shapes: Mapping[str, Shape], until: int) -> None:
+def advance(tracker: SimulatedObjectives, shapes: Mapping[str, Shape], until: int) -> None:
     tracker.add_readings(readings("used", shapes, 0, until))
     refresh(tracker, NOW + until)
 
@@ -133,11 +144,11 @@ def test_a_breach_begins_and_ends_within_minutes_without_a_new_fit() -> None:
 
 
 def test_labels_that_keep_changing_take_bounded_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.analytics.objectives.tracker._MAX_KEPT_SERIES", 2)
+    monkeypatch.setattr("raftchaos.analytics.objectives.assigned._MAX_KEPT_SERIES", 2)
     tracker = tracking({"0": line(50)})
     for minute in (1, 2, 3):
         advance(tracker, {str(minute): line(50)}, 60 * minute)
-    assert [series.metric for series in tracker.get("used").active_series()] == ['used{host="2"}', 'used{host="3"}']
+    assert [series.metric for series in tracker.get("used").active_series] == ['used{host="2"}', 'used{host="3"}']
 
 
 def test_a_stale_series_is_unknown_until_it_retires_and_keeps_its_history() -> None:
@@ -152,8 +163,17 @@ def test_a_stale_series_is_unknown_until_it_retires_and_keeps_its_history() -> N
     assert states(tracker) == [InsightStatus.OK]
     advance(tracker, shapes, 4500)
     assert states(tracker) == 2 * [InsightStatus.OK]
-    refresh(tracker, NOW + DAY)
-    assert states(tracker) == 2 * [NoInsightReason.NO_RECENT_READINGS]
+
+
+def test_prometheus_is_not_blamed_for_readings_that_have_not_reached_the_analyst() -> None:
+    shapes = {"live": line(50), "lost": raised(line(50), np.nan, since=60)}
+    tracker = tracking(shapes, below=90)
+    fit(tracker)
+    refresh(tracker, NOW + 600)
+    assert states(tracker) == 2 * [NoInsightReason.READINGS_DELAYED]
+    assert tracker.get("used").analysis().summary("node-1").is_unchecked
+    advance(tracker, shapes, 600)
+    assert states(tracker) == [NoInsightReason.NO_RECENT_READINGS, InsightStatus.OK]
 
 
 @pytest.mark.parametrize("is_known", [True, False])
@@ -184,13 +204,13 @@ def test_a_long_fault_hides_neither_a_breach_nor_an_earlier_warning() -> None:
 def test_a_new_objective_is_fitted_next_beginning_near_its_limit() -> None:
     tracker = tracking({str(number): line(50) for number in range(5)}, below=90)
     refresh(tracker)
-    tracker.finish_fit(tracker.next_fit(NOW), RaftchaosError("failed"), NOW)
+    tracker.insight_tracker.finish_fit(tracker.insight_tracker.next_fit(), RaftchaosError("failed"))
     assert states(tracker) == [NoInsightReason.MODEL_FAILED, *4 * [NoInsightReason.MODEL_PENDING]]
     tracker.set_objectives([objective("used", below=90), objective("new", below=90)])
     for message in history("new", {"flat": line(85), "filling": line(84, 2)}):
         tracker.add_readings(message)
     refresh(tracker)
-    assert tracker.next_fit(NOW).subject.metric == 'new{host="filling"}'
+    assert tracker.insight_tracker.next_fit().subject.metric == 'new{host="filling"}'
 
 
 @pytest.mark.simulation
@@ -220,7 +240,7 @@ def test_a_new_limit_keeps_the_readings_and_a_new_query_does_not() -> None:
 
 def test_a_cascade_within_one_step_of_the_history_has_its_order() -> None:
     onsets = {"web": -960, "database": -1140, "api": -1080}
-    tracker = ObjectiveTracker("node-1")
+    tracker = SimulatedObjectives()
     tracker.set_objectives(objective(name, ObjectiveKind.LATENCY) for name in onsets)
     for name, onset in onsets.items():
         for message in history(name, {"a": raised(line(5), 50, since=onset)}):

@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
-from raftchaos.analytics.insights.metric_model import fit_all
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.views import Insight, InsightStatus
+from tests.support.analytics.recorded import fit_only
 from tests.support.analytics.traffic import START, Traffic, record_traffic
 from tests.support.sweeps import sweep
 
@@ -27,16 +27,14 @@ def warnings_by_second(
     engine = AdvancedAnalyticsEngine(recording, objectives={"error_ratio": 0.04, "latency_p95": 300})
     if fault_seconds:
         engine.register_faults([KnownFault("a", START + 60 * ONSET_MINUTE, START + 60 * ONSET_MINUTE + fault_seconds)])
-    tracker = engine.insight_tracker
     warnings = {}
     for second in range(0, seconds, 10):
-        history = engine.history()
         if second % 240 == 0:
-            tracker.update(fit_all([item for item in tracker.subjects(history) if item.metric == metric]), history)
-        tracker.refresh(history)
-        (insight,) = tracker.current
+            fit_only(engine, lambda name: name == metric)
+        engine.insights.refresh()
+        (insight,) = engine.insights.current
         if insight.status.is_warning:
-            assert tracker.may_change_suddenly(history) or insight.status is not InsightStatus.BREACHED
+            assert engine.insights.may_change_suddenly() or insight.status is not InsightStatus.BREACHED
             warnings[second] = insight
         minute = ONSET_MINUTE + second / 60
         record_traffic(recording, minute, minute + 1 / 6, lambda now: traffic_at(round(60 * (now - ONSET_MINUTE))))

@@ -81,8 +81,8 @@ def accelerate() -> None:
     handle_message = service.AnalystService.handle_message
     service.AnalystService.handle_message = lambda self, message: handle_message(self, translated(message))  # type: ignore[method-assign]
     # The readings of objectives come from a Prometheus, which keeps the real time.
-    objective_updater = service.ObjectiveUpdater
-    service.ObjectiveUpdater = lambda tracker, _: objective_updater(tracker, real)  # type: ignore[assignment, misc]
+    assigned_objectives = service.AssignedObjectives
+    service.AssignedObjectives = lambda node, tracker, _: assigned_objectives(node, tracker, real)  # type: ignore[assignment, misc]
     # A bucket's real delay is unchanged, which amounts to minutes here.
     uptime.MAX_DELAY_SECONDS *= SPEED  # type: ignore[misc]
     loop.TICK_INTERVAL_SECONDS *= SPEED  # type: ignore[misc]

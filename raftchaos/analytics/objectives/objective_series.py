@@ -1,0 +1,336 @@
+"""One series of an objective, with its readings, its limits and its anomalies.
+
+Models and trends see only the readings that no fault affected. A breach is judged by all readings, and needs no model:
+the user has set the limit, and the service's clients suffer whatever the cause is.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+from msgspec.structs import replace
+
+from raftchaos.analytics.anomalies.monitor import SeriesMonitor
+from raftchaos.analytics.forecasts.preparation import MIN_READINGS
+from raftchaos.analytics.insights.assessment import assess_without_model, has_left_interval
+from raftchaos.analytics.insights.metric_model import MAX_LIFETIME_SECONDS, MetricModel, Subject
+from raftchaos.analytics.insights.thresholds import baseline_with_limits
+from raftchaos.analytics.insights.tracked_series import RECENT_READINGS, LatestReadings, Pace, TrackedSeries
+from raftchaos.analytics.insights.transitions import DECISIVE_SHORT_READINGS, ShortWindow
+from raftchaos.analytics.insights.wording import with_wording
+from raftchaos.analytics.lifetimes import Lifetime
+from raftchaos.analytics.objectives.readings import FaultPeriods, Readings, usable_part
+from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
+from raftchaos.analytics.results.objective_cascades import STEP_EVIDENCE
+from raftchaos.analytics.results.objectives import OUTLOOK_SECONDS, OutlookPoint, SeriesAnalysis
+from raftchaos.analytics.results.views import Anomaly, Insight, InsightStatus, Limit, NoInsightReason
+from raftchaos.analytics.series import Series
+from raftchaos.analytics.spec.objective import Objective
+from raftchaos.common.system.clock import Clock
+
+_PACE: Final = Pace(
+    assessment=300.0,  # Each new reading is still compared with the limits at once.
+    prompt_assessment=55.0,  # With each minute's reading, even if that comes a little early.
+    model=0.75 * MAX_LIFETIME_SECONDS,  # The rest is for the wait for a round, and for the round.
+)
+_STALE_REFRESH_SECONDS: Final = 300.0  # Without new readings, a refresh still has to end a series' incidents.
+_STALE_STEPS: Final = 2  # A series is stale if its newest reading is older than this many steps plus the delay below.
+_COLLECTION_DELAY_SECONDS: Final = 120.0
+_MAX_BREACH_DELAY_SECONDS: Final = 180  # With long steps, fewer readings confirm a breach.
+_MAX_FAULT_FREE_AGE_SECONDS: Final = 900.0  # Readings from before a longer fault do not show that all is well.
+_NEAR_CROSSING_SECONDS: Final = 86_400.0  # Such a warning may rest on a rise that has ended since the fit.
+
+
+@dataclass(kw_only=True)
+class QueryState:
+    """What the series of one objective share. Times are in seconds since the epoch."""
+
+    objective: Objective
+    node: str
+    clock: Clock
+    fault_periods: FaultPeriods
+    history_count: int = 0
+    """How often the whole history has arrived."""
+    queried_at: float = -math.inf
+    """The latest time for which the query's result has arrived."""
+    ended_series: tuple[Lifetime, ...] = ()
+    """The series that have ended lately, and may have gone on under other labels."""
+
+
+class ObjectiveSeries(TrackedSeries):
+    """One series of an objective. Times are in seconds since the epoch."""
+
+    pace = _PACE
+
+    def __init__(self, metric: str, query: QueryState, readings: Readings) -> None:
+        objective = query.objective
+        super().__init__(metric, objective.name, NoInsightReason.MODEL_PENDING)
+        self.readings = readings
+        self._query = query
+        self._limits = _limits_of(objective)
+        self._monitor = SeriesMonitor(
+            metric,
+            objective.kind,
+            objective=objective.name,
+            node=query.node,
+            below=objective.below,
+            above=objective.above,
+        )
+        self._analysis: SeriesAnalysis | None = None
+        self._last_warning: str | None = None
+        self._refreshed_input: tuple[float, int, NoInsightReason | None] | None = None
+        self._precise_starts: dict[float, float | None] = {}
+        self._monitored: tuple[float, FaultPeriods] | None = None  # The end of the history that the monitor has seen.
+
+    @property
+    def analysis(self) -> SeriesAnalysis:
+        """The results of the last refresh."""
+        return self._analysis or SeriesAnalysis(
+            metric=self.metric,
+            current=None,
+            last_reading_at=self.readings.newest_at,
+            missing=self.missing,
+            last_warning=self._last_warning,
+        )
+
+    def is_stale(self, now: float) -> bool:
+        """Return whether the newest reading is too old to describe the present."""
+        return now - self.readings.newest_at > _STALE_STEPS * self.readings.step + _COLLECTION_DELAY_SECONDS
+
+    def was_last_at_risk(self) -> bool:
+        """Return whether the series had a warning, or had reached a limit, at its newest reading."""
+        newest = self.readings.recent().readings[-1:].tolist()
+        has_reached_limit = any(limit.excess(reading) >= 0 for limit in self._limits for reading in newest)
+        return has_reached_limit or self._last_warning is not None
+
+    def descriptor(self) -> MetricDescriptor:
+        """Return the properties of the series. It is non-negative, unless a reading or limit suggests otherwise."""
+        may_be_negative = (self.readings.since().readings < 0).any() or any(limit.value <= 0 for limit in self._limits)
+        return MetricDescriptor(
+            name=self.metric,
+            label=self.metric,
+            kind=self._query.objective.kind,
+            unit="",
+            bounds=(-math.inf if may_be_negative else 0.0, math.inf),
+            objective=self._query.objective.name,
+        )
+
+    def anomalies(self, since: float) -> list[Anomaly]:
+        """Return the anomalies that were open at `since` or later.
+
+        They are found in the history, whose steps are too long to show the order of a cascade. Their starts therefore
+        come from the recent readings.
+        """
+        anomalies = []
+        for incident in self._monitor.since(since):
+            start = self._precise_starts.get(incident.opened_at)
+            if start is None:
+                anomalies.append(incident)
+            else:
+                evidence = {**incident.evidence, STEP_EVIDENCE: float(self.readings.step)}
+                anomalies.append(replace(incident, opened_at=start, evidence=evidence))
+        return anomalies
+
+    def open_anomalies(self) -> list[Anomaly]:
+        """Return the anomalies that have not ended."""
+        return [anomaly for anomaly in self.anomalies(0.0) if anomaly.closed_at is None]
+
+    def now(self) -> float:
+        """Return the time of the peer's wall clock."""
+        return self._query.clock.wall()
+
+    def needs_refresh(self) -> bool:
+        """Return whether readings have arrived, or have stopped, since the last refresh."""
+        now = self.now()
+        is_overdue = self.is_stale(now) and abs(now - self.refreshed_at) >= _STALE_REFRESH_SECONDS
+        return is_overdue or self._input(now) != self._refreshed_input
+
+    def subject(self) -> Subject | NoInsightReason:
+        """Return the fault-free history with its limits, or the reason why no model can be fitted."""
+        series = self._training_series()
+        if isinstance(series, NoInsightReason):
+            return series
+        if self._may_end_in_dip(series):
+            series = usable_part(series.between(0, series.times[-1]))
+        descriptor = self.descriptor()
+        return Subject(
+            descriptor=descriptor,
+            series=series,
+            baseline=baseline_with_limits(descriptor, series, self._limits),
+            now=self.now(),
+            lifetime_seconds=MAX_LIFETIME_SECONDS,
+        )
+
+    def refresh(self) -> None:
+        """Renew the outcome, the anomalies and the `analysis`."""
+        now = self.now()
+        self._refreshed_input = self._input(now)
+        self._analysis = None
+        # Until the first fit, the time is better spent on the series that also wait for theirs.
+        if self.fit_attempted_at is not None:
+            self._monitor_anomalies(now)
+        super().refresh()
+        if self.is_stale(self.refreshed_at):
+            return
+        insight = self.insight
+        self._last_warning = insight.summary if insight and insight.is_alerting else None
+        current = float(self.readings.recent().values[-1])
+        severities = [anomaly.severity for anomaly in self.open_anomalies() if not anomaly.expected]
+        self._analysis = SeriesAnalysis(
+            metric=self.metric,
+            current=current,
+            last_reading_at=self.readings.newest_at,
+            insight=insight,
+            missing=self.missing,
+            fitted_at=self.fitted_at,
+            components=None if self.model is None else self.model.components_at(self.readings.newest_at, current),
+            trend_per_hour=self.trend_per_hour,
+            outlook=() if self.model is None else _outlook(self.model, now),
+            anomaly_severity=max(severities, default=0.0),
+        )
+
+    def _judge(self, now: float) -> Insight | NoInsightReason:
+        """Correct the outcome of the model by the readings that faults have affected."""
+        if reason := self._staleness(now):
+            return reason
+        raw = self.readings.recent()
+        decisive_count = max(1, min(DECISIVE_SHORT_READINGS, _MAX_BREACH_DELAY_SECONDS // self.readings.step))
+        decisive_times = raw.times[np.isfinite(raw.values)][-decisive_count:]
+        newest = raw.between(decisive_times[0], raw.end)
+        model = self.model
+        breach = assess_without_model(model.descriptor if model else self.descriptor(), self._limits, newest, now)
+        outcome = super()._judge(now)
+        if model is None or isinstance(outcome, NoInsightReason):
+            return breach or outcome
+        if outcome.status is InsightStatus.APPROACHING:
+            self.is_outdated |= (outcome.seconds_to_limit(now) or 0.0) < _NEAR_CROSSING_SECONDS
+        if breach is not None:
+            return outcome if outcome.status is InsightStatus.BREACHED else breach
+        faults = self._query.fault_periods
+        fault_free = faults.removed_from(raw.between(raw.times[-1] - _MAX_FAULT_FREE_AGE_SECONDS, raw.end))
+        # A warning from before a fault still holds, but a breach from then may have ended.
+        if not fault_free.reading_count and outcome.status is not InsightStatus.APPROACHING:
+            return NoInsightReason.FAULT_ACTIVE
+        if outcome.status is not InsightStatus.OK:
+            return outcome
+        # A change during a fault may be its effect, or the start of a rise that the model does not get to see.
+        is_masked = faults.removed_from(newest).reading_count < newest.reading_count
+        if self._limits and is_masked and has_left_interval(model.forecast, raw):
+            return NoInsightReason.FAULT_ACTIVE
+        # The assessment may be minutes old, but the value that it quotes should not be.
+        reading = float(fault_free.readings[-1])
+        is_within_limits = all(limit.excess(reading) < 0 for limit in self._limits)
+        return with_wording(replace(outcome, current=reading)) if is_within_limits else outcome
+
+    def _obstacle_to_fit(self) -> NoInsightReason | None:
+        series = self._training_series()
+        if isinstance(series, NoInsightReason):
+            return series
+        if value_range := float(np.ptp(series.readings)):
+            current = float(self.readings.recent().values[-1])
+            self.headroom = min((-limit.excess(current) / value_range for limit in self._limits), default=math.inf)
+        return None
+
+    def _latest_readings(self, model: MetricModel) -> LatestReadings | NoInsightReason:
+        """Return the steps up to the newest fault-free reading, from the history if the recent ones have too few."""
+        raw = self.readings.recent()
+        series = self._query.fault_periods.removed_from(raw)
+        if series.reading_count <= MIN_READINGS:
+            series = self._query.fault_periods.removed_from(self.readings.history())
+        times = series.times[np.isfinite(series.values)][-RECENT_READINGS:]
+        if len(times) <= MIN_READINGS:
+            return NoInsightReason.TOO_FEW_READINGS
+        short_window = ShortWindow(
+            model.descriptor, lambda seconds: raw.between(raw.end - seconds, raw.end), self.readings.step
+        )
+        return LatestReadings(series.between(times[0], times[-1] + series.step), short_window)
+
+    def _seconds_lost_before(self, start: float) -> float:
+        if not self._limits:
+            return 0.0
+        own = self.readings.lifetime
+        lost = [ended.seconds for ended in self._query.ended_series if ended.may_continue_as(own)]
+        # The gaps of a load or a ratio are usually pauses of the traffic.
+        if self.descriptor().is_exhaustible:
+            earlier = self._query.fault_periods.removed_from(self.readings.history().between(-math.inf, start))
+            lost.append(earlier.reading_count * earlier.step)
+        return max(lost, default=0.0)
+
+    def _may_end_in_dip(self, series: Series) -> bool:
+        """Return whether the last reading improves on a warning. A fit would take it for the new level."""
+        insight = self.assessment
+        if insight is None or insight.limit is None or insight.status is not InsightStatus.APPROACHING:
+            return False
+        earlier, last = map(insight.limit.excess, series.readings[-2:].tolist())
+        return last < earlier and series.reading_count > 2 * MIN_READINGS
+
+    def _input(self, now: float) -> tuple[float, int, NoInsightReason | None]:
+        return self.readings.newest_at, self._query.history_count, self._staleness(now)
+
+    def _staleness(self, now: float) -> NoInsightReason | None:
+        """Return why a stale series is so. Prometheus is blamed only if its later answers have lacked the series."""
+        if not self.is_stale(now):
+            return None
+        was_absent = self._query.queried_at - self.readings.newest_at > self.readings.step
+        return NoInsightReason.NO_RECENT_READINGS if was_absent else NoInsightReason.READINGS_DELAYED
+
+    def _training_series(self) -> Series | NoInsightReason:
+        if reason := self._staleness(self.now()):
+            return reason
+        if not self._query.history_count:
+            return NoInsightReason.MODEL_PENDING
+        candidates = (self.readings.since(), self.readings.recent())
+        for raw in candidates:
+            series = usable_part(self._query.fault_periods.removed_from(raw))
+            if series.reading_count > MIN_READINGS:
+                return series
+        has_enough_with_faults = any(usable_part(raw).reading_count > MIN_READINGS for raw in candidates)
+        return NoInsightReason.FAULT_ACTIVE if has_enough_with_faults else NoInsightReason.TOO_FEW_READINGS
+
+    def _monitor_anomalies(self, now: float) -> None:
+        faults = self._query.fault_periods
+        series = self.readings.since()
+        if self.is_stale(now):
+            # The gap ends the open incidents.
+            gap = np.full(min(len(series), int((now - series.end) // series.step) + 1), np.nan)
+            series = Series.regular(series.times[0], series.step, np.append(series.values, gap))
+        if self._monitored != (series.end, faults):
+            self._monitored = (series.end, faults)
+            self._monitor.update(series, faults.faults)
+            recent = self.readings.recent()
+            self._precise_starts = {
+                incident.opened_at: self._precise_starts.get(incident.opened_at) or _precise_start(incident, recent)
+                for incident in self._monitor.since(0.0)
+            }
+
+
+def _outlook(model: MetricModel, now: float) -> tuple[OutlookPoint, ...]:
+    lowest, _ = model.descriptor.bounds
+    points = []
+    for seconds in OUTLOOK_SECONDS:
+        if now + seconds <= model.long_range.end:
+            value, low, high = (max(lowest, number) for number in model.long_range.at(now + seconds))
+            points.append(OutlookPoint(seconds, value, low, high))
+    return tuple(points)
+
+
+def _precise_start(incident: Anomaly, recent: Series) -> float | None:
+    """Return when the recent readings passed halfway to an incident's first reading, or None if they do not tell."""
+    step = float(incident.evidence[STEP_EVIDENCE])
+    onset = recent.between(incident.opened_at - step, incident.opened_at + recent.step)
+    if onset.reading_count <= step / recent.step:
+        return None
+    is_nearer_to_incident = np.abs(onset.values - onset.values[-1]) < np.abs(onset.values - onset.values[0])
+    return float(onset.times[is_nearer_to_incident.argmax()]) if is_nearer_to_incident.any() else None
+
+
+def _limits_of(objective: Objective) -> tuple[Limit, ...]:
+    limits = []
+    if objective.below is not None:
+        limits.append(Limit(objective.below, "upper", "objective"))
+    if objective.above is not None:
+        limits.append(Limit(objective.above, "lower", "objective"))
+    return tuple(limits)
