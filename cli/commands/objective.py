@@ -10,6 +10,7 @@ import click
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.views.objective_insights import findings_lines
 from raftchaos.cli.views.output import escape, show, table
 from raftchaos.common.errors import InvalidDocument, Unreachable, UsageError
 
@@ -295,4 +296,6 @@ def _parse_secret_header(text: str) -> tuple[str, str]:
 def _describe_changes(saved: SavedObjectives) -> list[str]:
     lines = [f"{change} {escape(name)}" for change, name in saved.changes()]
     lines += [f"{escape(name)} is unchanged" for name in saved.unchanged]
+    for name, findings in saved.findings.items():
+        lines += findings_lines(name, findings)
     return lines or ["nothing has changed"]

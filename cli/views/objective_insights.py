@@ -6,8 +6,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
+from raftchaos.analytics.results.collection import LeftOutSeries, QueryFindings
 from raftchaos.analytics.results.recorded_metrics import format_quantity
-from raftchaos.analytics.results.views import LeftOutSeries, NoInsightReason, ObjectiveSummary
+from raftchaos.analytics.results.views import NoInsightReason, ObjectiveSummary
 from raftchaos.cli.views.output import escape, format_duration, table
 from raftchaos.cli.views.warnings import insight_line
 from raftchaos.common.text import format_names
@@ -70,6 +71,19 @@ def left_out_line(left_out: LeftOutSeries) -> str:
     if other_count := left_out.count - len(left_out.names):
         names += f" and {other_count:,} more"
     return f"Left out for being infinite, as when a resource has no limit: {escape(names)}."
+
+
+def findings_lines(objective: str, findings: QueryFindings) -> Iterator[str]:
+    """Yield what the check of an objective's query has found."""
+    if (left_out := findings.left_out) is not None:
+        yield left_out_line(LeftOutSeries(left_out.count, tuple(objective + labels for labels in left_out.names)))
+    if findings.changed_labels:
+        labels = escape(", ".join(findings.changed_labels))
+        subject = f"the label {labels} seems" if len(findings.changed_labels) == 1 else f"the labels {labels} seem"
+        yield (
+            f"[yellow]In {escape(objective)}, {subject} to have changed[/], which cuts the history of a series and "
+            f"leaves it unknown for up to three days. Use `max without ({labels}) (QUERY)` to keep the history."
+        )
 
 
 def overview_lines(summaries: Sequence[ObjectiveSummary], now: float) -> Iterator[str]:

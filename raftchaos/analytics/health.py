@@ -128,7 +128,7 @@ COMPONENT_SCALES: Final[Mapping[str, ComponentScale]] = {
         0, 1.5, 5.0, "factor of a rise in latency that has lasted for minutes and that no fault explains", penalty=80.0
     ),
     "waiting": ComponentScale(10, 5.0, 30.0, "age in seconds of the oldest open request, or time without any response"),
-    "saturation": ComponentScale(10, 0.70, 1.0, "highest utilization among CPU, memory and disks, as a share"),
+    "saturation": ComponentScale(10, 0.70, 1.0, "highest utilization among CPU, memory, disks and inodes, as a share"),
     "anomalies": ComponentScale(5, 0.0, 1.0, "severity of the worst open anomaly that no fault explains"),
     "revert": ComponentScale(
         5, 0.0, 1.0, "share of the faults that ended in the last hour whose first revert attempt failed"

@@ -5,12 +5,16 @@ Prometheus does not link the two series. The only evidence is that one began at 
 
 from __future__ import annotations
 
+import math
+from collections.abc import Mapping
 from typing import Final
 
 from raftchaos.common.records.record import Record
+from raftchaos.probes.metrics.queries import PackedSeries, RangeResult
 
 _MAX_OVERLAP_SECONDS: Final = 900.0  # A new pod usually starts before the old one ends.
 _MAX_PAUSE_SECONDS: Final = 86_400.0  # A volume may be detached for hours.
+_MAX_COMPARED_SERIES: Final = 20  # Each is compared with thousands, and most have changed in the same way.
 
 
 class Lifetime(Record, frozen=True):
@@ -32,3 +36,30 @@ class Lifetime(Record, frozen=True):
     def may_continue_as(self, other: Lifetime) -> bool:
         """Return whether another series began at about the end of this one, or soon afterwards."""
         return self.earliest_succession < other.first_at <= self.last_at + _MAX_PAUSE_SECONDS
+
+
+def lifetime_in(result: RangeResult, series: PackedSeries) -> Lifetime | None:
+    """Return the lifetime of a series within the range of a result, or None if it has no reading there."""
+    positions = [position for position, value in enumerate(series.readings()) if not math.isnan(value)]
+    if not positions:
+        return None
+    return Lifetime(result.start + result.step * positions[0], result.start + result.step * positions[-1])
+
+
+def find_changed_labels(result: RangeResult, end: float) -> list[str]:
+    """Return the labels in which series that last until `end` differ from their most similar predecessors."""
+    lifetimes = [(series.labels, lifetime) for series in result.series if (lifetime := lifetime_in(result, series))]
+    ended = [(labels, lifetime) for labels, lifetime in lifetimes if lifetime.last_at < end]
+    present = [(labels, lifetime) for labels, lifetime in lifetimes if lifetime.last_at >= end]
+    youngest_first = sorted(present, key=lambda item: item[1].seconds)
+    changed_labels: set[str] = set()
+    for labels, lifetime in youngest_first[:_MAX_COMPARED_SERIES]:
+        differences = [
+            _differing_labels(labels, other) for other, earlier in ended if earlier.may_continue_as(lifetime)
+        ]
+        changed_labels.update(min(differences, key=len, default=[]))
+    return sorted(changed_labels)
+
+
+def _differing_labels(first: Mapping[str, str], second: Mapping[str, str]) -> list[str]:
+    return [label for label in {*first, *second} if first.get(label) != second.get(label)]

@@ -10,12 +10,14 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from msgspec import field
+
 from raftchaos.analytics.insights.expectation import Expectation
 from raftchaos.analytics.lifetimes import Lifetime
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
-from raftchaos.analytics.results.recorded_metrics import with_mountpoint
+from raftchaos.analytics.results.recorded_metrics import file_system_readings
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.common.records.record import Record
 from raftchaos.probes.metrics.queries import PackedSeries
@@ -57,10 +59,12 @@ class HostReading(Record, frozen=True, tag=True):
     """The result of `HostSampler.read`."""
     file_systems: dict[str, float | None]
     """The usage in percent by mount point, with None for a file system that does not answer."""
+    inodes: dict[str, float] = field(default_factory=dict)
+    """The usage of the inodes in percent by mount point, where they are limited."""
 
     def by_metric(self) -> dict[str, float | None]:
         """Return all values by the names of their metrics."""
-        return {**self.gauges, **{with_mountpoint(path): percent for path, percent in self.file_systems.items()}}
+        return {**self.gauges, **file_system_readings(self.file_systems, self.inodes)}
 
 
 Observation = HostReading | ClusterEvent

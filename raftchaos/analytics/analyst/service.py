@@ -307,7 +307,7 @@ class AnalystService:
             self._recording.mark_gap()
         self._state.last_reading_at = at
         self._recording.record_reading(at, **observation.gauges)
-        self._recording.record_file_systems(at, observation.file_systems)
+        self._recording.record_file_systems(at, observation.file_systems, observation.inodes)
 
     def _idle_seconds(self) -> float:
         """Return for how long the analyst is not needed if no query, traffic or unexpected reading arrives."""

@@ -45,7 +45,7 @@ from raftchaos.analytics.recording.file_systems import FileSystemSampler
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
-from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
+from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME, file_system_readings
 from raftchaos.common import limits
 from raftchaos.common.errors import AnalystUnavailable, TooLarge, error_from_code
 from raftchaos.common.http_server.fair_queue import SlotPool
@@ -117,7 +117,7 @@ class AnalystProcess(ChildProcess):
         self._backlog = Backlog()
         for observation in load_backlog(data_dir):
             self._backlog.add(observation)
-        self._file_systems: dict[str, float | None] | None = None  # These are from the latest reading.
+        self._file_systems: dict[str, float | None] | None = None  # The latest reading of each, by metric.
         self._is_connected = False
         self._needed_until = -math.inf
         self._is_assessment_pending = False
@@ -164,8 +164,8 @@ class AnalystProcess(ChildProcess):
 
     @property
     def disk_percents(self) -> dict[str, float]:
-        """The usage of each file system that could be read, by its mount point."""
-        return {path: percent for path, percent in (self._file_systems or {}).items() if percent is not None}
+        """The usage of the blocks and the inodes of each file system that could be read, by metric."""
+        return {metric: percent for metric, percent in (self._file_systems or {}).items() if percent is not None}
 
     def request_report(self) -> AnalystReport:
         """Return the latest report without waiting for a new one, and start the analyst if it is not running."""
@@ -178,8 +178,9 @@ class AnalystProcess(ChildProcess):
             self.dropped += 1
         self._send_observations()
         if isinstance(observation, HostReading):
-            has_same_mounts = self._file_systems is None or self._file_systems.keys() == observation.file_systems.keys()
-            self._file_systems = observation.file_systems
+            file_systems = file_system_readings(observation.file_systems, observation.inodes)
+            has_same_mounts = self._file_systems is None or self._file_systems.keys() == file_systems.keys()
+            self._file_systems = file_systems
             if has_same_mounts:
                 self._check_reading(observation)
             else:
@@ -271,7 +272,7 @@ class AnalystProcess(ChildProcess):
         file_system_sampler = functools.cache(lambda: FileSystemSampler(self._data_dir))
 
         def read() -> HostReading:
-            return HostReading(self._clock.wall(), host_sampler.read(), file_system_sampler().read())
+            return HostReading(self._clock.wall(), host_sampler.read(), *file_system_sampler().read())
 
         saved_at = self._clock.boot()
         while True:

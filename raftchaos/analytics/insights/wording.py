@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.recorded_metrics import endpoint_of, format_quantity, mountpoint_of
+from raftchaos.analytics.results.recorded_metrics import counts_inodes, endpoint_of, format_quantity, mountpoint_of
 from raftchaos.analytics.results.views import HORIZON_SECONDS, Crossing, Insight, InsightStatus, Limit
 from raftchaos.analytics.spec.objective import ObjectiveKind
 
@@ -67,12 +67,16 @@ def with_wording(insight: Insight) -> Insight:
 def _outlook(insight: Insight) -> str:
     if _is_running_out(insight):
         name = mountpoint_of(insight.metric) or f"the {insight.resource}"
-        return f"{name} will be full {_distant_time(insight)}"
+        return f"{name} will {_exhaustion(insight)} {_distant_time(insight)}"
     current = format_quantity(insight.current, insight.unit)
     label = insight.label if insight.objective else f"the {insight.label}"
     if endpoint_of(insight.metric) and insight.proxy:
         label += f" at proxy {insight.proxy}"
     return f"{label} is {current}, {_comparison(insight)}"
+
+
+def _exhaustion(insight: Insight) -> str:
+    return "run out of inodes" if counts_inodes(insight.metric) else "be full"
 
 
 def _is_running_out(insight: Insight) -> bool:
@@ -100,7 +104,7 @@ def _comparison(insight: Insight) -> str:
     distant_time = _distant_time(insight)
     if insight.status is InsightStatus.BREACHED:
         breach = f"at {limit_text}" if insight.current == limit.value else f"{beyond} {limit_text}"
-        return f"{breach}, and it will be full {distant_time}" if distant_time else breach
+        return f"{breach}, and it will {_exhaustion(insight)} {distant_time}" if distant_time else breach
     if insight.is_sudden:
         return f"and has just returned to within {limit_text}"
     if limit.excess(insight.current) > 0:
@@ -119,7 +123,8 @@ def _details(insight: Insight) -> Iterator[str]:
     is_distant = _distant_time(insight) is not None
     if is_distant:
         if _is_running_out(insight):
-            yield f"It is {quantity(insight.current)} full now."
+            share = quantity(insight.current)
+            yield f"It uses {share} of them now." if counts_inodes(insight.metric) else f"It is {share} full now."
         if insight.cleanup_level is not None:
             yield f"Earlier clean-ups came at {quantity(insight.cleanup_level)} at the latest."
     elif insight.status is not InsightStatus.APPROACHING and (crossing_time := _crossing_time(insight)):
@@ -143,7 +148,10 @@ def _advice(insight: Insight, limit: Limit) -> str:
     if insight.objective is not None:
         return _OBJECTIVE_ADVICE[insight.kind]
     if mountpoint := mountpoint_of(insight.metric):
-        return f"Free space or enlarge the file system; `du -xh -d1 {shlex.quote(mountpoint)}` shows what fills it."
+        path = shlex.quote(mountpoint)
+        if counts_inodes(insight.metric):
+            return f"Delete files that are no longer needed; `du --inodes -x -d1 {path}` shows where most of them are."
+        return f"Free space or enlarge the file system; `du -xh -d1 {path}` shows what fills it."
     if insight.resource is not None:
         return _RESOURCE_ADVICE[insight.resource]
     return _PROXY_ADVICE[insight.kind, limit.side]

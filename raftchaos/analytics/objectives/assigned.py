@@ -16,8 +16,9 @@ from raftchaos.analytics.lifetimes import Lifetime
 from raftchaos.analytics.objectives.objective_series import ObjectiveSeries, QueryState
 from raftchaos.analytics.objectives.readings import FaultPeriods, Readings
 from raftchaos.analytics.recording.faults import KnownFault
+from raftchaos.analytics.results.collection import LeftOutSeries
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis, left_out_series, series_name
-from raftchaos.analytics.results.views import Anomaly, InsightStatus, LeftOutSeries
+from raftchaos.analytics.results.views import Anomaly, InsightStatus
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, UsageError

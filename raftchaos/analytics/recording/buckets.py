@@ -16,7 +16,7 @@ import numpy.typing as npt
 from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.recording.latencies import FIRST_PROXY_OWNER, LatencyStore
 from raftchaos.analytics.recording.packing import compress_array, decompress_into
-from raftchaos.analytics.results.recorded_metrics import MAX_FILE_SYSTEMS
+from raftchaos.analytics.results.recorded_metrics import MAX_FILE_SYSTEM_METRICS
 from raftchaos.analytics.series import Floats
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import MAX_COUNT, LogHistogram
@@ -46,7 +46,7 @@ RESOLUTIONS: Final = (
 )
 GAUGE_ARCHIVE: Final = Resolution(300, 4032, 0.0)
 """A further ring keeps only the gauges, for the two weeks that a forecast of thirty days needs."""
-_GAUGE_ROWS: Final = len(GAUGES) + MAX_FILE_SYSTEMS
+_GAUGE_ROWS: Final = len(GAUGES) + MAX_FILE_SYSTEM_METRICS
 # Buckets this long or longer need 64-bit counters, as counts can exceed 2^32.
 _MIN_UINT64_STEP_SECONDS: Final = 3600
 _EMPTY: Final = -1

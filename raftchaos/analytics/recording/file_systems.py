@@ -53,6 +53,16 @@ class Usage(NamedTuple):
     size_bytes: int
     percent: float | None
     """The usage as `df` shows it, which leaves out the blocks reserved for root. None if there was no answer."""
+    inode_percent: float | None = None
+    """The usage as `df -i` shows it. None if there was no answer, or the number of files has no limit, as on Btrfs."""
+
+
+class FileSystemReadings(NamedTuple):
+    """The usage of the file systems in percent, by mount point."""
+
+    blocks: dict[str, float | None]
+    """None stands for a file system that does not answer."""
+    inodes: dict[str, float]
 
 
 def parse_mounts(table: str) -> list[Mount]:
@@ -128,8 +138,14 @@ def measure(mounts: Sequence[Mount]) -> Usage | None:
             return Usage(mount, size_bytes=0, percent=None)
         used = blocks.f_blocks - blocks.f_bfree
         if usable := used + blocks.f_bavail:
-            return Usage(mount, size_bytes=blocks.f_blocks * blocks.f_frsize, percent=100 * used / usable)
+            return Usage(mount, blocks.f_blocks * blocks.f_frsize, 100 * used / usable, _inode_percent(blocks))
     return None
+
+
+def _inode_percent(statistics: os.statvfs_result) -> float | None:
+    """Return the share of the inodes that is in use. Some file systems without a limit report made-up numbers."""
+    has_limit = statistics.f_files > 0 and 0 <= statistics.f_ffree <= statistics.f_files
+    return 100 * (1 - statistics.f_ffree / statistics.f_files) if has_limit else None
 
 
 _Measure = Callable[[Sequence[Mount]], Usage | None]
@@ -159,23 +175,27 @@ class FileSystemSampler:
         self._measurements: dict[str, _Measurement] = {}
         self._omitted_count = 0
 
-    def read(self) -> dict[str, float | None]:
-        """Return the usage in percent by mount point, with None for a file system that does not answer.
+    def read(self) -> FileSystemReadings:
+        """Return the present usage.
 
-        Such a file system is waited for once, and is not asked again until it has answered. The result is empty on a
-        system without Linux's mount table.
+        A file system that does not answer is waited for once, and is not asked again until it has answered. The result
+        is empty on a system without Linux's mount table.
         """
         try:
             mounts = parse_mounts(os.fsdecode(_MOUNT_TABLE.read_bytes()))
             by_device = local_file_systems(mounts, _disk_types(), self._own_device)
         except (FileNotFoundError, PermissionError):
-            return {}
+            return FileSystemReadings({}, {})
         usages = most_important_first(self._measure_all(by_device), self._own_device)
         omitted = [_printable(usage.mount.path) for usage in usages[MAX_FILE_SYSTEMS:]]
         if len(omitted) > self._omitted_count:
             log.warning("only %d file systems are analyzed, which leaves out %s", MAX_FILE_SYSTEMS, ", ".join(omitted))
         self._omitted_count = len(omitted)
-        return {_printable(usage.mount.path): usage.percent for usage in usages[:MAX_FILE_SYSTEMS]}
+        by_path = {_printable(usage.mount.path): usage for usage in usages[:MAX_FILE_SYSTEMS]}
+        return FileSystemReadings(
+            blocks={path: usage.percent for path, usage in by_path.items()},
+            inodes={path: usage.inode_percent for path, usage in by_path.items() if usage.inode_percent is not None},
+        )
 
     def _measure_all(self, by_device: dict[str, list[Mount]]) -> list[Usage]:
         self._measurements = {device: thread for device, thread in self._measurements.items() if thread.is_alive()}

@@ -1,17 +1,17 @@
-"""Assigns the rows of a ring's gauge arrays: first the fixed `GAUGES`, and then one for each file system."""
+"""Assigns the rows of a ring's gauge arrays: first the fixed `GAUGES`, and then those of the file systems."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
 from raftchaos.analytics.recording.buckets import GAUGES
-from raftchaos.analytics.results.recorded_metrics import MAX_FILE_SYSTEMS, with_mountpoint
+from raftchaos.analytics.results.recorded_metrics import MAX_FILE_SYSTEM_METRICS, mountpoint_of
 from raftchaos.common.errors import UsageError
 from raftchaos.common.records.record import Record
 
 
 class RecordedFileSystem(Record, frozen=True):
-    """A file system that has a row."""
+    """The blocks or the inodes of a file system, which have a row."""
 
     metric: str
     unmounted_at: float | None = None
@@ -22,8 +22,8 @@ class GaugeRows:
     """The gauges of a recording. An unmounted file system keeps its history until another one needs its row."""
 
     def __init__(self, file_systems: Sequence[RecordedFileSystem] = ()) -> None:
-        if len(file_systems) > MAX_FILE_SYSTEMS:
-            raise ValueError(f"found {len(file_systems)} file systems, expected at most {MAX_FILE_SYSTEMS}")
+        if len(file_systems) > MAX_FILE_SYSTEM_METRICS:
+            raise ValueError(f"found {len(file_systems)} metrics of disks, expected at most {MAX_FILE_SYSTEM_METRICS}")
         self.file_systems = list(file_systems)
 
     @property
@@ -36,15 +36,18 @@ class GaugeRows:
         """The metrics of the file systems that are mounted, sorted by name."""
         return sorted(file_system.metric for file_system in self.file_systems if file_system.unmounted_at is None)
 
-    def set_mounted(self, mountpoints: Collection[str], at: float) -> list[int]:
-        """Note which file systems are mounted at the time `at`, and return the rows that have changed their owner.
+    def set_mounted(self, measured: Collection[str], at: float) -> list[int]:
+        """Note the metrics of the file systems mounted at the time `at`, and return the rows that have a new owner.
+
+        A file system that does not answer needs only one of its metrics here to keep both.
 
         Raises:
-            UsageError: There are more than `MAX_FILE_SYSTEMS`.
+            UsageError: There are more than `MAX_FILE_SYSTEM_METRICS`.
         """
-        if len(mountpoints) > MAX_FILE_SYSTEMS:
-            raise UsageError(f"found {len(mountpoints)} file systems, expected at most {MAX_FILE_SYSTEMS}")
-        metrics = set(map(with_mountpoint, mountpoints))
+        mountpoints = set(map(mountpoint_of, measured))
+        metrics = {*measured, *(metric for metric in self.mounted if mountpoint_of(metric) in mountpoints)}
+        if len(metrics) > MAX_FILE_SYSTEM_METRICS:
+            raise UsageError(f"found {len(metrics)} metrics of disks, expected at most {MAX_FILE_SYSTEM_METRICS}")
         unmounted_at_by_index = {}
         for index, file_system in enumerate(self.file_systems):
             if file_system.metric not in metrics:
@@ -53,7 +56,7 @@ class GaugeRows:
         reusable = sorted(unmounted_at_by_index, key=lambda index: unmounted_at_by_index[index])
         reused_rows = []
         for metric in sorted(metrics.difference(self.names)):
-            if len(self.file_systems) < MAX_FILE_SYSTEMS:
+            if len(self.file_systems) < MAX_FILE_SYSTEM_METRICS:
                 self.file_systems.append(RecordedFileSystem(metric))
             else:
                 index = reusable.pop(0)

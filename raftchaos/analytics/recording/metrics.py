@@ -11,6 +11,7 @@ A *ring* is a circular buffer of time buckets, and a *slot* is a position in it.
 | `latency_p50`, `latency_p95`, `latency_p99` | a quantile of the latencies in milliseconds, within 1% |
 | `cpu_percent`, `memory_percent`, `disk_percent`, `open_files` | the mean of the gauge's samples |
 | `disk_percent{mountpoint="/var"}` | the same for one file system |
+| `inode_percent{mountpoint="/var"}` | the same for its inodes |
 | `oldest_request_seconds` | the mean age of the oldest unanswered request, sampled every second |
 
 A label restricts a metric to one value of an event attribute (a *dimension*), as in `errors{node="n1"}`.

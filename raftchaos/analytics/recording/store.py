@@ -30,7 +30,7 @@ from raftchaos.analytics.recording.ingest import Increment, batch_increments, tr
 from raftchaos.analytics.recording.latencies import FIRST_PROXY_OWNER
 from raftchaos.analytics.recording.proxies import ProxyDirectory
 from raftchaos.analytics.recording.uptime import Uptime
-from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, unit_of, with_mountpoint
+from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, file_system_readings, unit_of
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.common import limits
 from raftchaos.common.errors import DataCorrupt, UsageError
@@ -195,17 +195,21 @@ class ChaosAnalytics:
                 if slot is not None:
                     ring.add_gauges(slot, gauge_values)
 
-    def record_file_systems(self, at: float, usage: Mapping[str, float | None]) -> None:
+    def record_file_systems(
+        self, at: float, usage: Mapping[str, float | None], inodes: Mapping[str, float] | None = None
+    ) -> None:
         """Record the usage of all mounted file systems in percent, by mount point. None is a missing reading.
 
+        `usage` is that of the blocks. `inodes` has only the file systems whose number of files is limited.
+
         Raises:
-            UsageError: There are more than `MAX_FILE_SYSTEMS`, or a number is not finite.
+            UsageError: There are too many, or a number is not finite.
         """
-        for row in self._gauges.set_mounted(usage, at):
+        readings = file_system_readings(usage, inodes or {})
+        for row in self._gauges.set_mounted(readings, at):
             for ring in (*self._rings, self._gauge_archive):
                 ring.clear_gauge(row)
-        readings = {with_mountpoint(path): percent for path, percent in usage.items() if percent is not None}
-        self.record_reading(at, **readings)
+        self.record_reading(at, **{metric: percent for metric, percent in readings.items() if percent is not None})
 
     # ---- Queries
 

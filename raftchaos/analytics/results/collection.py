@@ -58,12 +58,30 @@ class QueryProblem(Record, frozen=True):
         return CollectionState(statuses[self.kind], f"{self.message}; {self.hint}")
 
 
+class LeftOutSeries(ApiObject, frozen=True):
+    """The series of a query that are not analyzed because they are infinite, as a share of no limit is."""
+
+    count: int
+    names: tuple[str, ...]
+    """The names of the first few."""
+
+
+class QueryFindings(ApiObject, frozen=True):
+    """What the author of a query that can be analyzed should know about it."""
+
+    left_out: LeftOutSeries | None = None
+    """The infinite series. Their names consist only of their labels."""
+    changed_labels: tuple[Text, ...] = ()
+    """The labels whose changes seem to have cut the history of a series."""
+
+
 class QueryCheck(Record, frozen=True):
     """The result of trying a query on a node: either its number of series, or its problem."""
 
     node: Text
     series_count: Count | None = None
     problem: QueryProblem | None = None
+    findings: QueryFindings = QueryFindings()
 
     @property
     def has_access(self) -> bool:

@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftchaos.analytics.results.analyst_report import LatestComponents
+from raftchaos.analytics.results.collection import LeftOutSeries
 from raftchaos.analytics.results.views import (
     AnalyticsResponse,
     Anomaly,
     Insight,
-    LeftOutSeries,
     NoInsightReason,
     ObjectiveSummary,
 )

@@ -15,7 +15,7 @@ RECORDING_FILE_NAME: Final = "recording"
 """The file in the data directory that holds the recorded metrics."""
 TRAFFIC_METRICS: Final = ("requests", "error_ratio", "latency_p95")
 """The metrics of the proxies' traffic that get insights."""
-EXHAUSTIBLE_RESOURCES: Final = ("cpu_percent", "memory_percent", "disk_percent")
+EXHAUSTIBLE_RESOURCES: Final = ("cpu_percent", "memory_percent", "disk_percent", "inode_percent")
 """The gauges of the resources that can run out."""
 FULL_PERCENT: Final = 100.0
 """The usage at which a resource has run out."""
@@ -25,8 +25,10 @@ MAX_OBJECTIVES: Final = 16
 """The number of objectives is bounded because each costs a model fit every five minutes."""
 MAX_FILE_SYSTEMS: Final = 16
 """The number of file systems that a peer records and forecasts."""
+MAX_FILE_SYSTEM_METRICS: Final = 2 * MAX_FILE_SYSTEMS
+"""Each has one metric for its blocks, and usually one for its inodes."""
 
-_MOUNTPOINT_LABEL: Final = re.compile(r'disk_percent\{mountpoint="(/.*)"\}', re.DOTALL)
+_MOUNTPOINT_LABEL: Final = re.compile(r'(?:disk|inode)_percent\{mountpoint="(/.*)"\}', re.DOTALL)
 _ENDPOINT_LABEL: Final = re.compile(r'\w+\{endpoint="(.+)"\}', re.DOTALL)
 _PROXY_LABEL: Final = re.compile(r'\w+\{proxy="([^"]+)"\}')
 _UNITS: Final = {
@@ -47,6 +49,7 @@ _LABELS: Final = {
     "cpu_percent": "CPU usage",
     "memory_percent": "memory usage",
     "disk_percent": "disk usage",
+    "inode_percent": "inode usage",
     "open_files": "number of open files",
     "oldest_request_seconds": "age of the oldest request",
 }
@@ -56,7 +59,12 @@ _KINDS: Final = {
     **dict.fromkeys((*EXHAUSTIBLE_RESOURCES, "open_files"), ObjectiveKind.SATURATION),
 }
 """The kind of each metric that is not a count of requests or events."""
-_RESOURCES: Final[dict[str, Resource]] = {"cpu_percent": "cpu", "memory_percent": "memory", "disk_percent": "disk"}
+_RESOURCES: Final[dict[str, Resource]] = {
+    "cpu_percent": "cpu",
+    "memory_percent": "memory",
+    "disk_percent": "disk",
+    "inode_percent": "disk",
+}
 _FILTERED_METRIC: Final = re.compile(r'(\w+)\{(\w+)="(.*)"\}', re.DOTALL)
 PER_MINUTE: Final = "per minute"
 """The unit in which analyses report counts, whatever their step."""
@@ -89,9 +97,20 @@ def proxy_of(metric: str) -> str | None:
     return match[1] if match else None
 
 
-def with_mountpoint(mountpoint: str) -> str:
-    """Return the name of the metric with the usage of the file system at a mount point."""
-    return f'disk_percent{{mountpoint="{mountpoint}"}}'
+def with_mountpoint(mountpoint: str, metric: str = "disk_percent") -> str:
+    """Return the name of the metric with the usage of the blocks or inodes of the file system at a mount point."""
+    return f'{metric}{{mountpoint="{mountpoint}"}}'
+
+
+def file_system_readings(blocks: Mapping[str, float | None], inodes: Mapping[str, float]) -> dict[str, float | None]:
+    """Return the usage of the file systems by metric, given that of their blocks and inodes by mount point."""
+    readings = {with_mountpoint(path): percent for path, percent in blocks.items()}
+    return readings | {with_mountpoint(path, "inode_percent"): percent for path, percent in inodes.items()}
+
+
+def counts_inodes(metric: str) -> bool:
+    """Return whether a metric is the usage of a file system's inodes, of which each file needs one."""
+    return base_name(metric) == "inode_percent"
 
 
 def mountpoint_of(metric: str) -> str | None:

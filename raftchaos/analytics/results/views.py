@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 from msgspec import field
 
-from raftchaos.analytics.results.collection import CollectionState
+from raftchaos.analytics.results.collection import CollectionState, LeftOutSeries
 from raftchaos.analytics.results.metric_descriptor import Resource
 from raftchaos.analytics.spec.objective import ObjectiveKind
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse
@@ -519,14 +519,6 @@ class NextLimit(ApiObject, frozen=True):
         """The time until the expected crossing, which is negative once that has passed."""
         crossing = self.insight.crossing
         return math.inf if crossing is None or crossing.expected is None else crossing.expected - self.now
-
-
-class LeftOutSeries(ApiObject, frozen=True):
-    """The series of a query that are not analyzed because they are infinite, as a share of no limit is."""
-
-    count: int
-    names: tuple[str, ...]
-    """The names of the first few."""
 
 
 class ObjectiveSummary(ApiObject, frozen=True, kw_only=True):

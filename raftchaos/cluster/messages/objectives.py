@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import Meta, field
 
-from raftchaos.analytics.results.collection import CollectionState
+from raftchaos.analytics.results.collection import CollectionState, QueryFindings
 from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.analytics.spec.objective import Objective, PrometheusSource
 from raftchaos.common import limits
@@ -39,6 +39,8 @@ class SavedObjectives(ApiResponse, frozen=True, kw_only=True):
     """Those whose definition, group or owner has changed."""
     unchanged: tuple[str, ...]
     removed: tuple[str, ...]
+    findings: dict[str, QueryFindings] = field(default_factory=dict)
+    """What the check of each new query has found, by the name of its objective."""
 
     def changes(self) -> list[tuple[str, str]]:
         """Return a pair such as `("added", NAME)` for each objective that was added, changed or removed."""

@@ -117,7 +117,7 @@ def _exported_prediction(insight: Insight) -> Prediction:
     """Return the long-range prediction for a distant crossing, a disk or an objective, and else the short one."""
     if insight.long_range is not None and not insight.is_imminent:
         expects_crossing = insight.seconds_to_limit(insight.made_at) is not None
-        if expects_crossing or insight.objective is not None or base_name(insight.metric) == "disk_percent":
+        if expects_crossing or insight.objective is not None or insight.resource == "disk":
             return insight.long_range
     return Prediction(at=insight.due_at, value=insight.predicted, low=insight.low, high=insight.high)
 

@@ -18,7 +18,7 @@ from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.health import MAX_HEALTH_SAMPLES, HealthReading, HealthTracker, objective_measurements
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import ProxyLatency
-from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT, with_mountpoint
+from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
 from raftchaos.analytics.results.views import HealthScore
 from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
@@ -151,7 +151,7 @@ class NodeHealth:
         if samples := [sample for sample in self._recent_utilizations if sample]:
             means = {metric: sum(sample[metric] for sample in samples) / len(samples) for metric in _RESOURCES}
         disk_percents = self._analyst.disk_percents
-        return means | {with_mountpoint(path): percent / FULL_PERCENT for path, percent in disk_percents.items()}
+        return means | {metric: percent / FULL_PERCENT for metric, percent in disk_percents.items()}
 
     def _read_utilization(self) -> dict[str, float]:
         """Return the utilization of CPU, memory and disk, from 0 to 1, or nothing if it cannot be read."""

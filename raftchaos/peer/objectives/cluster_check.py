@@ -7,14 +7,14 @@ import contextlib
 from collections.abc import Mapping
 from typing import Final
 
-from raftchaos.analytics.results.collection import QueryCheck, QueryProblem
+from raftchaos.analytics.results.collection import QueryCheck
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cluster.state_machine.objectives import is_live
 from raftchaos.common import limits
 from raftchaos.common.records.record import PeerMessage
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.objectives import problems
-from raftchaos.peer.objectives.query_check import count_series
+from raftchaos.peer.objectives.query_check import check_query
 from raftchaos.probes.results.probe_failures import MeasurementTimeout
 from raftchaos.probes.runtime.query_process import MAX_OPEN_QUERIES_PER_SERVER, QueryProcess
 
@@ -88,10 +88,7 @@ class ClusterQueryChecker:
                 group.create_task(self._serve_requests())
 
     async def _check_here(self, source: PrometheusSource, objective_limits: Mapping[str, float]) -> QueryCheck:
-        result = await count_series(self._queries, source, objective_limits)
-        if isinstance(result, QueryProblem):
-            return QueryCheck(self._peer.name, problem=result)
-        return QueryCheck(self._peer.name, series_count=result)
+        return await check_query(self._queries, self._peer.name, source, objective_limits)
 
     async def _check_on(self, node: str, source: PrometheusSource, objective_limits: Mapping[str, float]) -> QueryCheck:
         request = QueryCheckRequest(self._peer.request_ids.next(), self._peer.name, node, source, objective_limits)

@@ -24,8 +24,8 @@ NO_NUMBERS: Final = QueryProblem(
 )
 INFINITE_VALUE: Final = QueryProblem(
     QueryProblemKind.NO_SERIES,
-    f"the query returned infinity or a huge value, expected numbers within ±{limits.MAX_READING_MAGNITUDE:g}",
-    "look for a division by zero, or bound the result with clamp(QUERY, MIN, MAX)",
+    f"the query returned only infinite or huge values, expected numbers within ±{limits.MAX_READING_MAGNITUDE:g}",
+    "look for a division by zero, as by a limit that is not set",
 )
 NO_NEW_SAMPLES: Final = QueryProblem(
     QueryProblemKind.NO_SERIES,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import math
 from collections.abc import Mapping
 from typing import Final
@@ -9,7 +11,10 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.collection import QueryProblem
+from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, HISTORY_STEP
+from raftchaos.analytics.lifetimes import find_changed_labels
+from raftchaos.analytics.results.collection import QueryCheck, QueryFindings, QueryProblem
+from raftchaos.analytics.results.objectives import left_out_series
 from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.common import limits
@@ -17,11 +22,16 @@ from raftchaos.common.schema.error_text import format_expectation
 from raftchaos.peer.objectives import problems
 from raftchaos.probes.catalog.base import is_url
 from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
-from raftchaos.probes.metrics.queries import LimitCheck, QueryFailure, RangeResult, RawCounter
+from raftchaos.probes.metrics.queries import MAX_QUERY_READINGS, LimitCheck, QueryFailure, RangeResult, RawCounter
 from raftchaos.probes.runtime.query_process import QueryProcess
 
 ACCESS_QUERY: Final = "vector(1)"
 """A query that costs nothing, and fails only if the peer has no access to the server."""
+_LABEL_SEARCH_READINGS: Final = 72  # So few readings of each series leave room for thousands of replaced pods.
+_LABEL_SEARCH_STEPS: Final = (HISTORY_SECONDS // _LABEL_SEARCH_READINGS, HISTORY_STEP)
+"""The first step covers the whole history. The second finds the series that began and ended within one of those."""
+_LABEL_SEARCH_TIMEOUT: Final = limits.QUERY_CHECK_TIMEOUT / 4
+_MAX_NAMED_LABELS: Final = 10
 
 
 def query_parameters(source: PrometheusSource) -> PrometheusParameters | QueryProblem:
@@ -71,6 +81,13 @@ async def read_values(queries: QueryProcess, source: PrometheusSource) -> tuple[
     return tuple(value for value in values if math.isfinite(value.value))
 
 
+def infinite_series(present: RangeResult) -> tuple[dict[str, str], ...]:
+    """Return the labels of the series whose present value is too large to be analyzed."""
+    return tuple(
+        dict(series.labels) for series in present.series if abs(series.readings()[0]) >= limits.MAX_READING_MAGNITUDE
+    )
+
+
 async def check_counters(queries: QueryProcess, parameters: PrometheusParameters) -> QueryProblem | None:
     """Return a problem if the query uses a raw counter, or if the server fails meanwhile."""
     result = await queries.find_raw_counter(parameters)
@@ -92,15 +109,35 @@ async def check_limits(
     return None if result.unreachable is None else problems.unreachable_limit(result.unreachable)
 
 
-async def count_series(
-    queries: QueryProcess, source: PrometheusSource, objective_limits: Mapping[str, float]
-) -> int | QueryProblem:
-    """Try the query and the limits of a new objective, and return its number of series or its problem."""
+async def check_query(
+    queries: QueryProcess, node: str, source: PrometheusSource, objective_limits: Mapping[str, float]
+) -> QueryCheck:
+    """Try the query and the limits of a new objective on this peer, whose name is `node`."""
     parameters = query_parameters(source)
     if isinstance(parameters, QueryProblem):
-        return parameters
+        return QueryCheck(node, problem=parameters)
     present = await read_present(queries, parameters)
     if isinstance(present, QueryProblem):
-        return present
+        return QueryCheck(node, problem=present)
+    infinite = infinite_series(present)
+    if len(infinite) == len(present.series):
+        return QueryCheck(node, problem=problems.INFINITE_VALUE)
     problem = await check_counters(queries, parameters) or await check_limits(queries, parameters, objective_limits)
-    return problem or len(present.series)
+    if problem is not None:
+        return QueryCheck(node, problem=problem)
+    findings = QueryFindings(left_out_series("", infinite), await _changed_labels(queries, parameters, present.start))
+    return QueryCheck(node, series_count=len(present.series) - len(infinite), findings=findings)
+
+
+async def _changed_labels(queries: QueryProcess, parameters: PrometheusParameters, now: int) -> tuple[str, ...]:
+    """Return the labels that seem to cut a history. This is only advice, so a slow or failed search finds none."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(_LABEL_SEARCH_TIMEOUT):
+            for step in _LABEL_SEARCH_STEPS:
+                start = now - step * _LABEL_SEARCH_READINGS
+                result = await queries.query_range(
+                    parameters, start=start, end=now, step=step, max_series=MAX_QUERY_READINGS
+                )
+                if isinstance(result, RangeResult) and (labels := find_changed_labels(result, now)):
+                    return tuple(labels[:_MAX_NAMED_LABELS])
+    return ()

@@ -12,10 +12,11 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
+from raftchaos.analytics.lifetimes import Lifetime, lifetime_in
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus, QueryProblem, QueryProblemKind
 from raftchaos.common import limits
 from raftchaos.peer.objectives import problems
-from raftchaos.peer.objectives.query_check import check_counters, check_limits, diagnose, read_present
+from raftchaos.peer.objectives.query_check import check_counters, check_limits, diagnose, infinite_series, read_present
 from raftchaos.probes.catalog.prometheus import PrometheusParameters
 from raftchaos.probes.metrics.queries import MAX_QUERY_READINGS, DataTiming, PackedSeries, RangeResult
 from raftchaos.probes.runtime.query_process import QueryProcess
@@ -73,7 +74,7 @@ class ObjectiveReader:
             current_limits: Returns the objective's limits, which may change while its query stays the same.
         """
         self.series_count: int | None = None
-        """The number of series that the query has last returned."""
+        """The number of series that the query has last returned, without the infinite ones."""
         self.needs_history = asyncio.Event()
         self._name = name
         self._parameters = parameters
@@ -95,7 +96,8 @@ class ObjectiveReader:
         """The times of the recent readings that the analyst has."""
         self._present_series: set[int] = set()
         self._idle_series: tuple[dict[str, str], ...] = ()
-        self._absent_series: set[int] = set()
+        self._infinite_series: tuple[dict[str, str], ...] = ()
+        self._absent_series: dict[int, Lifetime] = {}
         """The series whose history was left out, because they did not exist when it was fetched."""
         self._has_history = False
         self._is_history_partial = False
@@ -135,24 +137,24 @@ class ObjectiveReader:
         if isinstance(present, QueryProblem):
             return present
         self._now = present.start
-        self.series_count = len(present.series)
+        self._infinite_series = infinite_series(present)
+        self.series_count = len(present.series) - len(self._infinite_series)
         available_capacity = self._free_capacity() + self.used_capacity
-        if self.series_count > available_capacity:
-            return problems.node_full(self.series_count, available_capacity)
+        if len(present.series) > available_capacity:
+            return problems.node_full(len(present.series), available_capacity)
         self._present_series = set(map(_identity, present.series))
         self._idle_series = tuple(dict(series.labels) for series in present.series if math.isnan(series.readings()[0]))
         if self._now not in self._inspection_validity:
             self._inspection_problem = await self._inspect()
         if problem := self._inspection_problem or await self._read_recent():
             return problem
-        lacks_history = self._is_history_partial or not self._absent_series.isdisjoint(self._present_series)
+        lacks_history = self._is_history_partial or not self._absent_series.keys().isdisjoint(self._present_series)
         if lacks_history and self._now >= self._next_reload_at:
             self.needs_history.set()
-        if len(self._idle_series) == len(present.series):
-            return problems.NO_NUMBERS
-        # The analyst sees only a gap, and would in time drop a series that is as far beyond its limit as it can be.
-        if any(abs(series.readings()[0]) >= limits.MAX_READING_MAGNITUDE for series in present.series):
+        if not self.series_count:
             return problems.INFINITE_VALUE
+        if len(self._idle_series) == self.series_count:
+            return problems.NO_NUMBERS
         # This comes after the readings, because another series or the other limit may still show a breach.
         return await self._check_limits()
 
@@ -254,11 +256,16 @@ class ObjectiveReader:
             identity = _identity(series)
             if identity in self._present_series:
                 selected.append(series)
+            elif (lifetime := lifetime_in(result, series)) is None:
+                continue
+            elif identity in self._absent_series:  # The pieces come newest first.
+                self._absent_series[identity] = Lifetime(lifetime.first_at, self._absent_series[identity].last_at)
             elif len(self._absent_series) < _MAX_ABSENT_SERIES:
-                self._absent_series.add(identity)
+                self._absent_series[identity] = lifetime
         return tuple(selected)
 
     async def _send(self, times: range, series: tuple[PackedSeries, ...], *, completes_history: bool = False) -> None:
+        ended = set(self._absent_series.values()) if completes_history else set()
         readings = ObjectiveReadings(
             objective=self._name,
             start=times.start,
@@ -268,6 +275,8 @@ class ObjectiveReader:
             window_seconds=(self._timing.window_ms + self._timing.interval_ms) / 1000,
             completes_history=completes_history,
             idle_series=self._idle_series,
+            infinite_series=self._infinite_series,
+            ended_series=tuple(sorted(ended, key=lambda lifetime: -lifetime.last_at)[: limits.MAX_OBJECTIVE_SERIES]),
         )
         await self._deliver(readings)
 

@@ -27,7 +27,10 @@ class SimulatedHost:
     def __init__(
         self, folder: Path, usages: Mapping[str, Usage], *, may_pause: bool = True, now: float = START
     ) -> None:
-        """Start a peer. `usages` may have the keys `cpu`, `memory` and `disk`; the others are constant."""
+        """Start a peer. `usages` may have the keys `cpu`, `memory` and `disk`; the others are constant.
+
+        With the key `inodes`, the disk also has a limited number of those.
+        """
         self.clock = FakeClock(now)
         self.supervisor = AnalystProcess(folder, "node-1", self.clock)
         self.service: AnalystService | None = None
@@ -57,7 +60,8 @@ class SimulatedHost:
             self.clock.now += HOST_READING_INTERVAL_SECONDS
             values = {resource: usage(self.elapsed) for resource, usage in self._usages.items()}
             gauges = {"cpu_percent": values["cpu"], "memory_percent": values["memory"]}
-            self.supervisor.observe(HostReading(self.clock.now, gauges, {"/var": values["disk"]}))
+            inodes = {"/var": values["inodes"]} if "inodes" in values else {}
+            self.supervisor.observe(HostReading(self.clock.now, gauges, {"/var": values["disk"]}, inodes))
             if not self._may_pause:
                 self.supervisor.request_report()
             self.work()

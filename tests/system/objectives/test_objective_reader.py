@@ -10,11 +10,11 @@ from collections.abc import AsyncIterator, Callable, Iterator
 import pytest
 
 from raftchaos.analytics.analyst.protocol import HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
-from raftchaos.analytics.results.collection import CollectionStatus, QueryProblem, QueryProblemKind
+from raftchaos.analytics.results.collection import CollectionStatus, LeftOutSeries, QueryProblemKind
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.common import limits
 from raftchaos.peer.objectives import problems
-from raftchaos.peer.objectives.query_check import count_series
+from raftchaos.peer.objectives.query_check import check_query
 from raftchaos.peer.objectives.reader import ObjectiveReader
 from raftchaos.probes.catalog.prometheus import PrometheusParameters
 from raftchaos.probes.runtime.query_process import QueryProcess
@@ -35,6 +35,9 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PrometheusServe
         'build{version="1"}': lambda at: 1 if at < now - 2 * DAY + 600 else None,
         'build{version="2"}': lambda at: 1 if at > now - 2 * DAY else None,
         "ended": lambda at: 1 if at < now - 900 else None,
+        'volume{claim="stayed",node="w1"}': lambda _: 1,
+        'volume{claim="moved",node="w1"}': lambda at: 1 if at < now - 3 * 3600 else None,
+        'volume{claim="moved",node="w2"}': lambda at: 1 if at > now - 2 * 3600 else None,
         "faults": lambda _: 0,
         "requests_total": lambda at: at,
         "workers_total": lambda at: 10 + math.sin(at),
@@ -133,6 +136,7 @@ async def test_a_query_that_cannot_be_analyzed_is_unknown(server: PrometheusServ
         ("ended", problems.NO_SERIES),
         ("avg_over_time(ended[1h])", problems.NO_NEW_SAMPLES),
         ("faults / 0 * disk_used", problems.NO_NUMBERS),
+        ("disk_used / 0", problems.INFINITE_VALUE),
         ("faults", problems.raw_counter("faults")),
         ('many{id=~"."}', problems.node_full(10, 9)),
     ):
@@ -143,15 +147,34 @@ async def test_a_query_that_cannot_be_analyzed_is_unknown(server: PrometheusServ
         assert not reader.times(15)
 
 
-@pytest.mark.parametrize("query", ['depth{pod="a"} or disk_used / 0', 'depth{pod="a"} or disk_used * 1e200'])
-async def test_one_infinite_series_makes_its_objective_unknown(
-    server: PrometheusServer, queries: QueryProcess, query: str
+@pytest.mark.parametrize("infinite", ['volume{claim="stayed"} / 0', 'volume{claim="stayed"} * 1e200'])
+async def test_an_infinite_series_is_left_out_and_named(
+    server: PrometheusServer, queries: QueryProcess, infinite: str
 ) -> None:
-    for promql, problem in ((query, problems.INFINITE_VALUE.state.problem), (f"clamp({query}, 0, 9)", None)):
-        reader = RecordingReader(queries, server.url, promql)
-        await reader.poll()
-        assert (reader.series_count, reader.state.problem) == (2, problem)
-        assert reader.times(HISTORY_STEP) or reader.times(15) or reader.times(60)
+    query = f'sum by (pod) (depth{{pod="a"}}) or sum by (claim) ({infinite})'
+    check = await check_query(queries, "node-1", PrometheusSource(server.url, query), {"below": 9})
+    assert (check.series_count, check.findings.left_out) == (1, LeftOutSeries(1, ('{claim="stayed"}',)))
+    reader = RecordingReader(queries, server.url, query)
+    await reader.poll()
+    assert (reader.series_count, reader.state.problem) == (1, None)
+    assert reader.messages[-1].infinite_series == ({"claim": "stayed"},)
+    check = await check_query(queries, "node-1", PrometheusSource(server.url, infinite), {})
+    assert check.problem == problems.INFINITE_VALUE
+
+
+async def test_a_label_that_cuts_a_history_is_named(server: PrometheusServer, queries: QueryProcess) -> None:
+    for query, labels in (
+        ("sum by (claim, node) (volume)", ("node",)),
+        ("sum by (version) (build)", ("version",)),
+        ("sum by (claim) (volume)", ()),
+    ):
+        check = await check_query(queries, "node-1", PrometheusSource(server.url, query), {})
+        assert check.findings.changed_labels == labels, query
+    reader = RecordingReader(queries, server.url, "sum by (claim, node) (volume)")
+    await reader.poll()
+    await reader.load_history()
+    (ended,) = reader.messages[-1].ended_series
+    assert ended.seconds == pytest.approx(14 * DAY - 3 * 3600, abs=1800)
 
 
 async def test_a_limit_out_of_reach_makes_its_objective_unknown_until_it_is_changed(
@@ -189,7 +212,8 @@ async def test_only_the_totals_of_counters_are_refused(server: PrometheusServer,
         ("disk_used", 1),
         ("disk_used / disk_total", 1),
     ):
-        assert await count_series(queries, PrometheusSource(server.url, query), {}) == expected, query
+        check = await check_query(queries, "node-1", PrometheusSource(server.url, query), {})
+        assert (check.problem or check.series_count) == expected, query
 
 
 async def test_a_wrong_query_is_told_from_a_lack_of_access(server: PrometheusServer, queries: QueryProcess) -> None:
@@ -203,6 +227,6 @@ async def test_a_wrong_query_is_told_from_a_lack_of_access(server: PrometheusSer
         (PrometheusSource(f"{server.url}/elsewhere", "depth"), QueryProblemKind.NO_ACCESS),
         (PrometheusSource(server.url, "depth", {"Authorization": "token"}), QueryProblemKind.NO_ACCESS),
     ):
-        problem = await count_series(queries, source, {})
-        assert isinstance(problem, QueryProblem)
+        problem = (await check_query(queries, "node-1", source, {})).problem
+        assert problem is not None
         assert problem.kind is kind, source

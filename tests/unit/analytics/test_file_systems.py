@@ -20,7 +20,7 @@ from raftchaos.analytics.recording.file_systems import (
     most_important_first,
     parse_mounts,
 )
-from raftchaos.analytics.results.recorded_metrics import MAX_FILE_SYSTEMS, with_mountpoint
+from raftchaos.analytics.results.recorded_metrics import MAX_FILE_SYSTEM_METRICS, with_mountpoint
 from tests.support.analytics.traffic import START
 
 DAY = 86_400
@@ -67,7 +67,11 @@ def test_the_root_of_a_container_is_left_out_if_a_volume_shares_its_disk(root_si
 
 
 def test_the_usage_is_that_of_the_real_file_system(tmp_path: Path) -> None:
-    percent, *_ = FileSystemSampler(tmp_path, timeout=60).read().values()
+    blocks, inodes = FileSystemSampler(tmp_path, timeout=60).read()
+    (path, percent), *_ = blocks.items()
+    expected = os.statvfs(tmp_path)
+    if expected.f_files:
+        assert inodes[path] == pytest.approx(100 - 100 * expected.f_ffree / expected.f_files, abs=2)
     assert percent == pytest.approx(psutil.disk_usage(str(tmp_path)).percent, abs=2)
 
 
@@ -84,9 +88,9 @@ def test_a_file_system_that_does_not_answer_is_unknown_and_occupies_one_thread(t
 
     sampler = FileSystemSampler(tmp_path, hang, timeout=0.01)
     try:
-        assert set(sampler.read().values()) == {None}
+        assert set(sampler.read().blocks.values()) == {None}
         threads = set(threading.enumerate())
-        assert set(sampler.read().values()) == {None}
+        assert set(sampler.read().blocks.values()) == {None}
         assert set(threading.enumerate()) <= threads
     finally:
         has_recovered.set()
@@ -94,6 +98,16 @@ def test_a_file_system_that_does_not_answer_is_unknown_and_occupies_one_thread(t
 
 def readings(recording: ChaosAnalytics, mountpoint: str, step: int = 60) -> list[float]:
     return list(recording.series(with_mountpoint(mountpoint), START, recording.present + 1, step).readings)
+
+
+def test_the_inodes_of_a_file_system_are_watched_until_it_is_unmounted() -> None:
+    recording = ChaosAnalytics()
+    inodes = with_mountpoint("/srv", "inode_percent")
+    recording.record_file_systems(START, {"/": 10, "/srv": 0}, {"/srv": 100})
+    recording.record_file_systems(START + 60, {"/": 10, "/srv": None})
+    assert inodes in recording.resources()
+    recording.record_file_systems(START + 120, {"/": 10})
+    assert inodes not in recording.resources()
 
 
 def test_a_file_system_keeps_its_history_while_it_is_unmounted() -> None:
@@ -107,12 +121,12 @@ def test_a_file_system_keeps_its_history_while_it_is_unmounted() -> None:
 
 def test_a_new_file_system_replaces_the_one_that_has_been_gone_longest_and_inherits_nothing() -> None:
     recording = ChaosAnalytics()
-    for number in range(MAX_FILE_SYSTEMS):
+    for number in range(MAX_FILE_SYSTEM_METRICS):
         recording.record_file_systems(START + 60 * number, {"/": 50, f"/mnt/{number}": number})
     assert with_mountpoint("/mnt/0") not in recording.metrics()
     assert readings(recording, "/mnt/1") == [1]
     assert readings(recording, f"/mnt/{number}") == [number]
-    assert readings(recording, "/") == [50] * MAX_FILE_SYSTEMS
+    assert readings(recording, "/") == [50] * MAX_FILE_SYSTEM_METRICS
 
 
 def test_two_weeks_of_five_minute_steps_survive_a_restart() -> None:

@@ -10,9 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS
+from raftchaos.analytics.lifetimes import Lifetime
 from raftchaos.analytics.objectives.queries import ObjectiveQueries
 from raftchaos.analytics.objectives.readings import Readings
 from raftchaos.analytics.recording.faults import KnownFault
+from raftchaos.analytics.results.collection import LeftOutSeries
 from raftchaos.analytics.results.objective_cascades import find_cascades
 from raftchaos.analytics.results.objectives import SeriesAnalysis, select_series, series_name
 from raftchaos.analytics.results.views import Insight, InsightStatus, NoInsightReason
@@ -359,6 +361,49 @@ def test_an_ended_series_is_unknown_unless_it_was_fine_and_is_replaced_or_idle(
     summary = tracker.get("used").analysis().summary("node-1")
     assert summary.is_unchecked == bool(stale_count)
     assert (summary.last_warning is not None) == (level > 90)
+
+
+@pytest.mark.parametrize(("level", "stale_count"), [(50, 0), (95, 1)])
+def test_a_series_that_becomes_infinite_is_left_out_unless_it_had_a_warning(level: float, stale_count: int) -> None:
+    tracker = tracking({"live": line(50), "a": line(level)}, below=90)
+    fit(tracker)
+    tracker.add_readings(readings("used", {"live": line(50)}, 60, 600, infinite_series=({"host": "a"},)))
+    refresh(tracker, NOW + 600)
+    assert states(tracker) == [*stale_count * [NoInsightReason.NO_RECENT_READINGS], InsightStatus.OK]
+    assert tracker.get("used").analysis().summary("node-1").left_out == LeftOutSeries(1, ('used{host="a"}',))
+
+
+def since(shape: Shape, start: float) -> Shape:
+    return raised(shape, np.nan, -np.inf, start)
+
+
+@pytest.mark.parametrize("is_predecessor_sent", [False, True])
+@pytest.mark.parametrize(
+    ("moved_at", "expected"), [(-3 * 3600, NoInsightReason.HISTORY_CUT), (-4 * DAY, InsightStatus.OK)]
+)
+def test_a_changed_label_leaves_a_series_unknown_for_days(
+    moved_at: int, expected: InsightStatus | NoInsightReason, is_predecessor_sent: bool
+) -> None:
+    shapes = {"stayed": line(50), "moved": since(line(50), moved_at), "full": since(line(95), moved_at)}
+    if is_predecessor_sent:
+        shapes["old"] = raised(line(50), np.nan, moved_at)
+    ended = () if is_predecessor_sent else (Lifetime(NOW - 14 * DAY, NOW + moved_at),)
+    tracker = SimulatedObjectives()
+    tracker.set_objectives([objective("used", below=90)])
+    for message in history("used", shapes, 14 * DAY, ended_series=ended):
+        tracker.add_readings(message)
+    fit(tracker)
+    assert states(tracker) == [InsightStatus.BREACHED, expected, InsightStatus.OK]
+
+
+def test_a_long_gap_leaves_a_resource_unknown_but_a_new_one_is_not() -> None:
+    shapes = {"gap": raised(line(50), np.nan, -9 * DAY, -DAY // 2), "new": since(line(50), -DAY // 2)}
+    tracker = tracking(shapes, 14 * DAY, below=90)
+    fit(tracker)
+    assert [(series.metric, series.missing) for series in results(tracker)] == [
+        ('used{host="gap"}', NoInsightReason.HISTORY_CUT),
+        ('used{host="new"}', None),
+    ]
 
 
 def test_a_rise_that_a_gap_and_a_fault_interrupt_is_not_ok() -> None:

@@ -18,7 +18,7 @@ from raftchaos.analytics.analyst.protocol import ClusterEvent, HostReading, Traf
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.results.analyst_report import AnalystReport
-from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
+from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME, with_mountpoint
 from raftchaos.analytics.results.views import InsightStatus
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
@@ -118,6 +118,30 @@ def test_a_lasting_breach_needs_no_analyst_until_it_ends(tmp_path: Path) -> None
     assert not host.supervisor.is_running
     host.run(3 * MINUTE)
     assert not is_warning(host)
+
+
+@pytest.mark.simulation
+def test_inodes_that_run_out_are_announced_although_the_blocks_are_free(tmp_path: Path) -> None:
+    host = SimulatedHost(tmp_path, {"inodes": filling(10 * MINUTE, 20 * MINUTE)})
+    host.run(25 * MINUTE)
+    insight = host.insight(with_mountpoint("/var", "inode_percent"))
+    assert insight is not None
+    assert insight.summary.startswith("Act soon: /var will run out of inodes in ")
+    assert "du --inodes" in insight.recommendation
+    assert not is_warning(host)
+
+
+@pytest.mark.simulation
+def test_after_a_long_gap_a_disk_is_unknown_and_still_watched_during_a_pause(tmp_path: Path) -> None:
+    host = SimulatedHost(tmp_path, {"disk": filling(12 * HOUR + 20 * MINUTE, 1)})
+    host.run(2 * HOUR)
+    host.clock.now += 10 * HOUR
+    host.run(19 * MINUTE)
+    assert host.insight("cpu_percent") is not None
+    assert host.insight() is None
+    assert not host.supervisor.is_running
+    host.run(3 * MINUTE)
+    assert is_warning(host)
 
 
 @pytest.mark.simulation

@@ -62,7 +62,9 @@ async def save_objectives(context: Context, request: web.Request) -> web.StreamR
     await await_write(context, context.services.read_barrier())
     changes = _find_changes(context.services.state.objectives, body, CALLER.get())
     if changes.added or changes.changed or changes.removed:
-        series_counts = await _check_new_queries(context, body) if body.check else {}
+        checks = await _check_new_queries(context, body) if body.check else {}
+        series_counts = {name: check.series_count or 0 for name, check in checks.items()}
+        changes = replace(changes, findings={name: check.findings for name, check in checks.items()})
         command = SaveObjectives(
             body.objectives, may_replace=body.may_replace, group=body.group, series_counts=series_counts
         )
@@ -88,8 +90,8 @@ async def query_values(context: Context, request: web.Request) -> web.StreamResp
     raise UsageError(result.message, hint=result.hint)
 
 
-async def _check_new_queries(context: Context, body: ObjectivesBody) -> dict[str, int]:
-    """Try each query that is new or has new limits, and return its number of series by the objective's name.
+async def _check_new_queries(context: Context, body: ObjectivesBody) -> dict[str, QueryCheck]:
+    """Try each query that is new or has new limits, and return the result by the objective's name.
 
     Raises:
         UsageError: A query is wrong, or returns no series, a raw counter or too many series, or cannot reach a limit.
@@ -102,7 +104,7 @@ async def _check_new_queries(context: Context, body: ObjectivesBody) -> dict[str
         is_known = stored and (stored.source, stored.objective.limits) == (objective.source, objective.limits)
         if isinstance(objective.source, PrometheusSource) and not is_known:
             new_queries.append((objective.name, objective.source, objective.limits))
-    series_counts = {}
+    checks_by_name = {}
     for start in range(0, len(new_queries), _CONCURRENT_CHECKS):
         batch = new_queries[start : start + _CONCURRENT_CHECKS]
         checks = await asyncio.gather(
@@ -110,8 +112,8 @@ async def _check_new_queries(context: Context, body: ObjectivesBody) -> dict[str
         )
         for (name, _, _), check in zip(batch, checks, strict=True):
             _raise_for_problem(name, check)
-            series_counts[name] = check.series_count or 0
-    return series_counts
+            checks_by_name[name] = check
+    return checks_by_name
 
 
 def _raise_for_problem(name: str, check: QueryCheck) -> None:

@@ -105,6 +105,7 @@ function Objective({ name, linkedSeries, query }) {
         <Loading problem={problem} />
       </Card>
     );
+  const { leftOut } = data.analysis;
   const metric = chosenSeries || (mostUrgent ?? allSeries[0]?.metric);
   const insight = allSeries.find((series) => series.metric === metric)?.insight;
   return (
@@ -119,6 +120,12 @@ function Objective({ name, linkedSeries, query }) {
         />
         {allSeries.length > MAX_LISTED_SERIES && (
           <p class="soft hint">These are the most urgent of {allSeries.length} series.</p>
+        )}
+        {leftOut && (
+          <p class="soft hint">
+            Left out for being infinite, as when a resource has no limit: {leftOut.names.join(", ")}
+            {leftOut.count > leftOut.names.length && ` and ${leftOut.count - leftOut.names.length} more`}.
+          </p>
         )}
       </Card>
       <Anomalies objective={name} />

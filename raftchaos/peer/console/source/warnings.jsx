@@ -15,6 +15,8 @@ const UNCHECKED_CAUSES = {
 /** Why a series of an objective has no insight. */
 export const UNKNOWN_REASONS = {
   noRecentReadings: "stale data",
+  readingsDelayed: "no new readings have reached the analyst",
+  historyCut: "history cut short by a label or a gap",
   tooFewReadings: "too few readings",
   faultActive: "no recent readings without faults",
   modelPending: "no forecast yet",
