@@ -37,7 +37,7 @@ from raftchaos.common.errors import DataCorrupt, UsageError
 from raftchaos.common.records import formats
 from raftchaos.common.records.record import from_plain, to_plain
 from raftchaos.common.system.clock import Clock, SystemClock
-from raftchaos.probes.traffic.traffic_bucket import OTHER, TrafficBucket
+from raftchaos.probes.traffic.traffic_bucket import OTHER, REQUEST, TrafficBucket
 
 _MAX_PENDING_EVENTS: Final = 8_192
 """Events that are recorded individually are buffered, and counted in batches of this size."""
@@ -414,7 +414,8 @@ class ChaosAnalytics:
         proxies = self.proxies()
         if proxies or len(self._proxies) > 1:
             return proxies
-        has_requests = self._columns.dimensions["type"].names.find("request") is not None
+        types = self._columns.dimensions["type"]
+        has_requests = self._rings[-1].counts[types.column(types.names.id_for(REQUEST))].any()
         return [None] if has_requests else []
 
     def proxy_of(self, endpoint: str) -> str | None:

@@ -36,6 +36,8 @@ async def test_a_warning_leads_to_the_charts_of_its_series(
     await browser.sees(f"disks{filling_disks.FILLING_LABELS}", TIMEOUT_SECONDS)
     await browser.until("document.querySelectorAll('.node .score').length === 3")
     await browser.sees("no traffic")
+    await browser.until("/mount=.\\/data.* in 3 days/.test(document.querySelector('.next-limits li')?.innerText)")
+    await browser.until("document.querySelectorAll('.next-limits canvas').length === 1")
     await browser.value("document.querySelector('.warnings details a[href*=objectives]').click()")
 
     await browser.until("document.querySelector('[data-head^=Time]')?.innerText === 'in 3 days'")
@@ -44,7 +46,7 @@ async def test_a_warning_leads_to_the_charts_of_its_series(
     await browser.sees("No anomalies were found")
     await browser.until("document.querySelector('.trend')?.innerText.includes('increasing')", TIMEOUT_SECONDS)
     forecast = "parseFloat(document.querySelector('.forecast .key.p99 b')?.innerText)"
-    await browser.until(f"{forecast} > {filling_disks.LIMIT - 1}", TIMEOUT_SECONDS)
+    await browser.sees("The dashed line marks the expected time")
     await browser.until("document.querySelectorAll('.decomposition canvas').length >= 2")
 
     await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")

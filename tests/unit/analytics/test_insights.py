@@ -55,6 +55,17 @@ def test_steady_traffic_has_insights_after_six_minutes() -> None:
     assert engine.insights.missing["cpu_percent"] is NoInsightReason.TOO_FEW_READINGS
 
 
+def test_a_recording_without_requests_waits_for_no_insight_of_traffic() -> None:
+    recording = ChaosAnalytics()
+    engine = AdvancedAnalyticsEngine(recording)
+    assert not engine.insights.missing.keys() & TRAFFIC_METRICS
+    recording.record_reading(START, cpu_percent=5.0)
+    recording.record_event("task_started", at=START)
+    assert engine.generate_insights() == []
+    assert "cpu_percent" in engine.insights.missing
+    assert not engine.insights.missing.keys() & TRAFFIC_METRICS
+
+
 def test_a_rise_toward_an_objective_is_announced_with_its_time() -> None:
     (warning,) = warnings_of(engine_after(60, lambda minute: Traffic(latency_p95=100 + 2 * minute), latency_p95=250))
     assert (warning.status, warning.limit) == (InsightStatus.APPROACHING, Limit(250, "upper", "objective"))

@@ -5,7 +5,7 @@ import { Chart, Legend } from "./chart.jsx";
 import { ApiMessage, Card, Loading, ProblemAlert } from "./components.jsx";
 import { formatDate, formatDuration, formatQuantity } from "./format.js";
 import { useQuery } from "./live.js";
-import { ProjectionChart, isRunningOut } from "./next-limits.jsx";
+import { ProjectionChart, isProjected } from "./next-limits.jsx";
 
 // Each refresh makes the peer fit models.
 export const EVERY_MINUTE = { seconds: 60, events: false };
@@ -22,7 +22,7 @@ export function MetricCharts({ node, metric, insight, children }) {
     <>
       <div class="inline choices">
         {children}
-        {!isRunningOut(insight) && (
+        {!isProjected(insight) && (
           <Dropdown
             label="Horizon"
             value={horizonMinutes}
@@ -35,7 +35,7 @@ export function MetricCharts({ node, metric, insight, children }) {
       {/* The first insight shows that there are readings now, so the cards ask again. */}
       <div class="columns halves" key={`${node} ${metric} ${Boolean(insight)}`}>
         <Decomposition node={node} metric={metric} />
-        {isRunningOut(insight) ? (
+        {isProjected(insight) ? (
           <TimeToLimit node={node} insight={insight} />
         ) : (
           <Forecast node={node} metric={metric} insight={insight} horizonMinutes={horizonMinutes} />
@@ -153,14 +153,15 @@ const Outlook = ({ insight }) => (
   </p>
 );
 
-/** The forecast of a resource that will run out. Another model's chart could contradict the time beside it. */
+/** The projection of a resource. The chart of its model could contradict the time beside it. */
 const TimeToLimit = ({ node, insight }) => (
   <Card title="Forecast" class="forecast">
     <Outlook insight={insight} />
     <ProjectionChart node={node} insight={insight} height={280} />
     <p class="soft hint">
-      The dashed line marks the expected time. The band reaches the limit in the range of times that holds in about 80 %
-      of cases.
+      {insight.crossing
+        ? "The dashed line marks the expected time. The band reaches the limit within that time's 80 % range."
+        : "It is not expected to run out, so only its present level is drawn."}
     </p>
   </Card>
 );
@@ -183,8 +184,7 @@ function Forecast({ node, metric, insight, horizonMinutes }) {
   return (
     <Card title="Forecast" class="forecast" aside={<span class="soft">{formatDate(times[index] * 1000)}</span>}>
       <ProblemAlert problem={problem} variant="notice" />
-      {/* The insight of a resource does not rest on this model. */}
-      {insight && !insight.projection && <Outlook insight={insight} />}
+      {insight && <Outlook insight={insight} />}
       <div class="plot">
         <Legend
           entries={[

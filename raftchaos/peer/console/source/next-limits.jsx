@@ -3,18 +3,19 @@ import { useEffect, useMemo, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { Chart, Legend } from "./chart.jsx";
 import { Card } from "./components.jsx";
-import { formatDayAndTime, formatQuantity, toneOf } from "./format.js";
+import { formatQuantity, toneOf } from "./format.js";
 import { requestFromNodes } from "./peers.js";
 import { chartsAddress } from "./warnings.jsx";
 
 const LISTED_RESOURCES = 5;
 const HOUR = 3600;
 const DAY = 24 * HOUR;
-// A chart has the shortest of these histories that is twice as long as the time that is left. Peers store these steps.
+// A chart has the shortest of these histories that is as long as its future. Peers store these steps.
 const HISTORIES = [
   { seconds: HOUR / 2, stepSeconds: 20 },
   { seconds: 3 * HOUR, stepSeconds: 60 },
   { seconds: DAY, stepSeconds: 300 },
+  { seconds: 4 * DAY, stepSeconds: 900 },
   { seconds: 14 * DAY, stepSeconds: 1800 },
 ];
 // Each request wakes the analyst of a resting peer, so a history is fetched only once for each of its steps.
@@ -43,18 +44,23 @@ export function NextLimits({ status: { nextLimits = [] } }) {
   );
 }
 
-/** Return whether an insight expects a resource to run out, so that `ProjectionChart` can draw it. */
-export const isRunningOut = (insight) =>
-  insight?.kind === "saturation" && insight.resource !== "cpu" && insight.crossing?.expected != null;
+/** Return whether an insight's course is given by straight lines instead of a model: a projection, or a date. */
+export const isProjected = (insight) =>
+  Boolean(
+    insight?.projection ||
+    (insight?.crossing && insight.crossing.earliest === insight.crossing.latest && insight.kind === "saturation"),
+  );
 
 /** The history of a resource, and the lines that reach its limit at the times of the insight's crossing. */
 export function ProjectionChart({ node, insight, height }) {
-  const { crossing, madeAt, metric, label, unit } = insight;
+  const { crossing, limit, madeAt, metric, label, unit } = insight;
   const projection = projectionOf(insight);
-  const period = HISTORIES.find(({ seconds }) => seconds >= 2 * (crossing.expected - madeAt)) ?? HISTORIES.at(-1);
+  const { startAt } = projection;
+  const endAt = crossing ? startAt + FUTURE_FACTOR * Math.max(1, crossing.expected - startAt) : projection.endAt;
+  const period = HISTORIES.find(({ seconds }) => seconds >= endAt - startAt) ?? HISTORIES.at(-1);
   const history = useHistory(node, metric, madeAt, period);
   const [cursorIndex, setCursorIndex] = useState(null);
-  const { times, lines } = useMemo(() => chartData(history, projection, crossing.expected), [history, insight]);
+  const { times, lines } = useMemo(() => chartData(history, projection, endAt), [history, insight]);
   const [observed, expected, low, high] =
     cursorIndex === null ? [insight.current] : lines.map(([, , values]) => values[cursorIndex]);
   const quantity = (value) => (value == null ? "" : formatQuantity(value, unit));
@@ -67,18 +73,18 @@ export function ProjectionChart({ node, insight, height }) {
           ...(projection.lowPerSecond === projection.highPerSecond
             ? []
             : [["80 %", "band", low == null ? "" : `${quantity(low)} to ${quantity(high)}`]]),
-          [crossing.isExhaustion ? "Full" : "Limit", "errors", quantity(projection.level)],
+          [projection.level === limit.value ? "Limit" : "Full", "errors", quantity(projection.level)],
         ]}
       />
       <Chart
-        label={`History and forecast of ${label}, which reaches its limit at ${formatDayAndTime(1000 * crossing.expected)}`}
+        label={`History, forecast and limit of ${label}`}
         from={times[0]}
         to={times.at(-1)}
         times={times}
         lines={lines}
         bands={[[3, 2]]}
         shadedSpans={[]}
-        markerTime={crossing.expected}
+        markerTime={crossing?.expected}
         unit={unit}
         height={height}
         showTimeAxis
@@ -91,12 +97,28 @@ export function ProjectionChart({ node, insight, height }) {
   );
 }
 
-/** Return the projection of an insight. The days until a date have none, since they fall along one known line. */
+/** Return the projection of an insight. One for a date, or from a model, gets lines to the times of its crossing. */
 function projectionOf({ projection, madeAt, current, limit, crossing }) {
   if (projection) return projection;
-  const perSecond = (limit.value - current) / Math.max(1, crossing.expected - madeAt);
-  const slopes = { perSecond, lowPerSecond: perSecond, highPerSecond: perSecond };
-  return { startAt: madeAt, startValue: current, level: limit.value, ...slopes };
+  const slopeTo = (time) => (time == null ? 0 : (limit.value - current) / Math.max(1, time - madeAt));
+  return {
+    startAt: madeAt,
+    startValue: current,
+    level: limit.value,
+    perSecond: slopeTo(crossing.expected),
+    lowPerSecond: slopeTo(crossing.latest),
+    highPerSecond: slopeTo(crossing.earliest),
+  };
+}
+
+/** Return the value, the lower and the upper bound of a projection at a time. Its lines end at its level. */
+export function projectedValues(
+  { startAt, startValue, level, perSecond = 0, lowPerSecond = 0, highPerSecond = 0 },
+  time,
+) {
+  const stopAtLevel = startValue <= level ? Math.min : Math.max;
+  const slopes = [perSecond, Math.min(lowPerSecond, highPerSecond), Math.max(lowPerSecond, highPerSecond)];
+  return slopes.map((slope) => stopAtLevel(level, startValue + slope * (time - startAt)));
 }
 
 /** Return the readings of a metric in a period before the time `end`: undefined at first, and null after a failure. */
@@ -121,8 +143,8 @@ function useHistory(node, metric, end, { seconds, stepSeconds }) {
   return history;
 }
 
-function chartData(history, projection, expectedAt) {
-  const { startAt, startValue, level } = projection;
+function chartData(history, projection, endAt) {
+  const { startAt, level } = projection;
   // A mean belongs to the middle of its step.
   const steps = (history?.values ?? []).map((value, index) => ({
     at: history.start + (index + 0.5) * history.step,
@@ -130,22 +152,18 @@ function chartData(history, projection, expectedAt) {
   }));
   const firstAt = steps.find(({ value }) => value !== null)?.at ?? Infinity;
   const past = steps.filter(({ at }) => at >= firstAt && at < startAt);
-  const futureStep = (FUTURE_FACTOR * Math.max(1, expectedAt - startAt)) / FUTURE_POINTS;
+  const futureStep = (endAt - startAt) / FUTURE_POINTS;
   const future = Array.from({ length: FUTURE_POINTS + 1 }, (_, index) => startAt + index * futureStep);
-  const stopAtLevel = startValue <= level ? Math.min : Math.max;
-  const line = (perSecond) => [
-    ...past.map(() => null),
-    ...future.map((at) => stopAtLevel(level, startValue + perSecond * (at - startAt))),
-  ];
+  const rows = future.map((at) => projectedValues(projection, at));
+  const [expected, low, high] = [0, 1, 2].map((column) => [...past.map(() => null), ...rows.map((row) => row[column])]);
   const times = [...past.map(({ at }) => at), ...future];
-  const { lowPerSecond, highPerSecond } = projection;
   return {
     times,
     lines: [
       ["Observed", "p50", [...past.map(({ value }) => value), ...future.map(() => null)]],
-      ["Forecast", "p99", line(projection.perSecond)],
-      ["low", "band", line(Math.min(lowPerSecond, highPerSecond))],
-      ["high", "band", line(Math.max(lowPerSecond, highPerSecond))],
+      ["Forecast", "p99", expected],
+      ["low", "band", low],
+      ["high", "band", high],
       ["Limit", "bad", times.map(() => level)],
     ],
   };
