@@ -182,9 +182,8 @@ class InsightUpdater:
     def _may_be_calm(self, history: History) -> bool:
         """Return whether there is no traffic and no recent fault, and no model is awaited."""
         present = history.recording.present
-        lacks_model = {NoInsightReason.MODEL_PENDING, NoInsightReason.MODEL_FAILED} & set(
-            self._recorded.missing.values()
-        )
+        reasons = self._recorded.missing.values()
+        lacks_model = NoInsightReason.MODEL_PENDING in reasons or NoInsightReason.MODEL_FAILED in reasons
         if self.is_stuck or self.is_restoring or lacks_model:
             return False
         if any(end > present - LATEST_SECONDS for _, end in history.excluded):

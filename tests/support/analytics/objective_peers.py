@@ -44,6 +44,11 @@ def listed_objectives(peer: PeerProcess) -> dict[str, Any]:
     return {view["objective"]["name"]: view for view in peer.get("/api/v1/objectives")["objectives"]}
 
 
+def analyzed_series(peer: PeerProcess, objective: str) -> list[dict[str, Any]]:
+    """Return the results for the series of an objective."""
+    return list(peer.get(f"/api/v1/analytics/objectives/{objective}", timeout=30)["analysis"]["series"])
+
+
 def wait_for_status(peer: PeerProcess, name: str, status: str) -> Any:
     """Wait until the collection of an objective has a status, and return the objective's entry in the list."""
 

@@ -77,5 +77,12 @@ def refresh(tracker: SimulatedObjectives, now: float = NOW) -> None:
 
 def fit(tracker: SimulatedObjectives, now: float = NOW) -> list[str]:
     """Do all work that is waiting, and return the names of the series that were fitted."""
-    refresh(tracker, now)
-    return tracker.insight_tracker.run_fits()
+    tracker.clock.now = now
+    return refresh_and_fit(tracker.insight_tracker)
+
+
+def refresh_and_fit(tracker: InsightTracker) -> list[str]:
+    """Do the same for a tracker whose clock is not simulated."""
+    for series in tracker.waiting_for_refresh():
+        tracker.refresh(series)
+    return tracker.run_fits()

@@ -13,7 +13,7 @@ from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.common.errors import error_from_code
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.common.system.clock import Clock
-from tests.support.analytics.objectives import fit
+from tests.support.analytics.objectives import refresh_and_fit
 
 
 class FakeAnalyst:
@@ -30,7 +30,7 @@ class FakeAnalyst:
         """Deliver objectives and their readings, and fit their models."""
         for content in contents:
             assert isinstance(self.desk.handle_message(Delivery(1, content)), QueryResult)
-        fit(self.desk._objectives, self._clock.wall())
+        refresh_and_fit(self.desk._engine.insight_tracker)
         self.objectives |= {
             report.name: report.analysis for report in self.desk.take_objective_reports() if report.analysis
         }

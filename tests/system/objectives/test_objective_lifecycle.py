@@ -17,6 +17,7 @@ from tests.support.analytics.objective_peers import (
     SECRET_OPTION,
     TIMEOUT_SECONDS,
     add_objective,
+    analyzed_series,
     give_secret,
     wait_for_status,
 )
@@ -53,10 +54,6 @@ def warnings_about(peer: PeerProcess, objective: str) -> list[dict[str, Any]]:
     return [
         warning for warning in peer.get("/api/v1/status").get("warnings", ()) if warning["metric"].startswith(objective)
     ]
-
-
-def analyzed_series(peer: PeerProcess, objective: str) -> list[dict[str, Any]]:
-    return list(peer.get(f"/api/v1/analytics/objectives/{objective}", timeout=30)["analysis"]["series"])
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])

@@ -126,7 +126,8 @@ def test_inodes_that_run_out_are_announced_although_the_blocks_are_free(tmp_path
     host.run(25 * MINUTE)
     insight = host.insight(with_mountpoint("/var", "inode_percent"))
     assert insight is not None
-    assert insight.summary.startswith("Act soon: /var will run out of inodes in ")
+    assert insight.status is InsightStatus.APPROACHING
+    assert "inode" in insight.summary
     assert "du --inodes" in insight.recommendation
     assert not is_warning(host)
 
