@@ -9,7 +9,7 @@ the API calls an anomaly. An incident is *expected* if an injected fault explain
 - `latency` detects unusually high latency from the tail probability of its logarithm.
 - `drift` detects lasting rises of latency and errors, however slow, with a CUSUM test against older minutes.
 - `warm_up` finds gross increases before `counts` and `latency` have enough history.
-- `exhaustion` predicts that a resource will run out, with the Theil-Sen estimator or a test for drift.
+- `exhaustion` reports a resource that is almost used up, or that will be within hours.
 - `cascade` detects failures that spread between services, from the order of their onsets.
 - `detector` is a general-purpose detector that scores the readings of any metric.
 - `deviations` scores all readings of a series at once, and `retrospective` merges them into ranked incidents.

@@ -12,12 +12,11 @@ from hypothesis import strategies as st
 from raftchaos.analytics.anomalies.cascade import CascadeDetector, RequestCounts
 from raftchaos.analytics.anomalies.counts import CountDetector, lower_tail, upper_tail
 from raftchaos.analytics.anomalies.errors import MAX_ACCEPTABLE_RATE, ErrorRateDetector, binomial_upper_tail
-from raftchaos.analytics.anomalies.exhaustion import ExhaustionDetector, trend_crossing
+from raftchaos.analytics.anomalies.exhaustion import ExhaustionDetector
 from raftchaos.analytics.anomalies.incidents import CLOSE_AFTER_SECONDS
 from raftchaos.analytics.anomalies.latency import LatencyDetector
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.results.views import AnomalyType
-from raftchaos.analytics.series import Series
 
 
 @settings(max_examples=30, deadline=None)
@@ -171,19 +170,6 @@ def test_the_probability_is_that_of_the_binomial() -> None:
     assert binomial_upper_tail(12, 200, 0.02) == pytest.approx(stats.binom.sf(11, 200, 0.02))
     assert binomial_upper_tail(0, 200, 0.02) == 1.0
     assert binomial_upper_tail(5, 5, 0.5) == pytest.approx(0.5**5)
-
-
-def test_a_trend_predicts_when_the_limit_is_reached() -> None:
-    rng = np.random.default_rng(9)
-    rising = Series.regular(0, 60, 50 + 0.5 * np.arange(80) + rng.normal(0, 0.5, 80))
-    crossing = trend_crossing(rising, 100.0)
-    assert crossing is not None
-    assert crossing.seconds == pytest.approx((100 - 89.5) / 0.5 * 60, rel=0.1)
-    assert crossing.earliest < crossing.seconds < crossing.latest
-    assert trend_crossing(rising, 1000.0) is None  # The crossing is further away than the series is long.
-    assert trend_crossing(Series.regular(0, 60, rng.normal(50, 1, 80)), 100.0) is None
-    assert trend_crossing(Series.regular(0, 60, np.full(80, 50.0)), 100.0) is None
-    assert trend_crossing(Series.regular(0, 60, np.full(80, np.nan)), 100.0) is None
 
 
 def test_exhaustion_is_reported_in_advance_with_rising_severity() -> None:
