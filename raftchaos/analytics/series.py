@@ -87,6 +87,25 @@ class Series:
         return Series(self.times[first:last], self.values[first:last], self.step)
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class CompactSeries:
+    """A series in a quarter of the memory, whose values have seven significant digits."""
+
+    start: float
+    step: float
+    values: npt.NDArray[np.float32]
+
+    @classmethod
+    def of(cls, series: Series) -> CompactSeries:
+        """Return a copy of a series that is not empty."""
+        largest = np.finfo(np.float32).max
+        return cls(float(series.times[0]), series.step, np.clip(series.values, -largest, largest).astype(np.float32))
+
+    def series(self) -> Series:
+        """Return the series with its times."""
+        return Series.regular(self.start, self.step, self.values)
+
+
 def closest_reading(readings: Floats, estimate: float) -> float:
     """Return the reading that is closest to an estimate, so that users are shown a value that was observed."""
     return float(readings[np.argmin(np.abs(readings - estimate))])

@@ -22,7 +22,6 @@ from raftchaos.analytics.insights.expectation import (
     LATEST_SECONDS,
     Expectation,
     has_left_forecast,
-    is_about_to_be_full,
     is_filling,
     needs_assessment,
     seconds_valid,
@@ -45,8 +44,6 @@ PROMPT_REFRESH_INTERVAL_SECONDS: Final = 10.0
 """They are renewed this often while a breach may be about to begin or end, or a resource is filling."""
 _EARLY_REFIT_SECONDS: Final = 600.0
 """A calm host's model that its readings have left is replaced at this age."""
-_URGENT_REFIT_SECONDS: Final = 20.0
-"""A rise counts as a regime only after three minutes. If a disk fills sooner, only a new model can announce that."""
 _CPU_REFIT_SECONDS: Final = 1800.0  # CPU usage leaves its forecast with every job.
 _REFRESH_SECONDS_PER_TICK: Final = 0.5  # The series that are left wait for the next tick.
 _ROUND_GRACE_SECONDS: Final = 60.0
@@ -63,8 +60,6 @@ def is_fit_due(seconds_since_fit: float, *, is_outdated: bool) -> bool:
 
 def _fit_interval(model: MetricModel, expectation: Expectation, now: float) -> float:
     """Return the age in seconds at which a model of a calm host is replaced, given its latest readings."""
-    if is_about_to_be_full(expectation, now):
-        return _URGENT_REFIT_SECONDS
     lifetime = min(MAX_LIFETIME_SECONDS, LIFETIME_PER_HISTORY * model.history_seconds)
     if not (has_left_forecast(expectation, expected_values(model), now) or is_filling(expectation, now)):
         return lifetime

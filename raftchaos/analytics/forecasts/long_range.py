@@ -1,4 +1,4 @@
-"""Forecasts a series as far as its history supports, and finds the time at which it will cross a limit.
+"""Forecasts a series as far as its history supports, and finds the time at which a load will cross a limit.
 
 Only `fit_long_range` needs statsmodels. Its `LongRangeForecast` is small enough to keep for hundreds of series.
 """
@@ -21,11 +21,11 @@ from raftchaos.analytics.results.views import Limit
 from raftchaos.analytics.series import Floats, Series
 
 MAX_SECONDS_AHEAD: Final = 30 * DAY
+MIN_LONG_HISTORY: Final = 3 * DAY
+"""In a shorter history, the flank of a daily season may pass for a trend."""
 _HORIZON_PER_HISTORY: Final = 2.2  # two weeks, which Prometheus keeps by default, give the longest forecast
-_MIN_LONG_HISTORY: Final = 3 * DAY  # with less, a rise may be part of a daily season
 _MAX_CALIBRATED_STEPS: Final = 360  # bounds the cost of a backtest
 _INTERVAL_LEVEL: Final = 0.95
-_MIN_CLEANUP_MARGIN: Final = 0.01  # of the freed amount; even a full disk has a few free blocks
 _BUCKETS: Final = 300  # each ends about 3 % further ahead than the one before, which bounds the error of a time
 
 
@@ -96,18 +96,6 @@ class LongRangeForecast:
             return None
         return TimeToLimit(expected, earliest, self._seconds_until(farther, limit, now))
 
-    def cleanup_level(self, limit: Limit) -> float | None:
-        """Return the furthest that the series went toward a limit before a clean-up, or None if there was none.
-
-        A clean-up that came only at the limit does not count, since another one like it would come too late.
-        """
-        levels = [
-            cleanup.before
-            for cleanup in self.cleanups
-            if limit.excess(cleanup.after) < limit.excess(cleanup.before) < -_MIN_CLEANUP_MARGIN * cleanup.size
-        ]
-        return max(levels, key=limit.excess, default=None)
-
     def _seconds_until(self, path: Floats, limit: Limit, now: float) -> float | None:
         if now > self.end:
             return None
@@ -165,7 +153,7 @@ def fit_long_range(series: Series) -> LongRangeFit:
 
 def _supported_seconds(history: Series) -> float:
     seconds = len(history) * history.step
-    if seconds < _MIN_LONG_HISTORY:
+    if seconds < MIN_LONG_HISTORY:
         return seconds
     return min(MAX_SECONDS_AHEAD, _HORIZON_PER_HISTORY * seconds)
 

@@ -5,7 +5,7 @@
 - `extrapolation` continues the current regime of the latest readings, which takes milliseconds.
 - `transitions` recognizes the start and the end of a sudden breach, from readings of ten seconds.
 - `assessment` decides from all three whether a metric is or will be beyond a limit.
-- `time_to_limit` adds the time to a limit that is hours or days away.
+- `time_to_limit` adds the time at which a resource runs out, or a load crosses a limit that is days away.
 - `wording` turns that decision into a summary and a recommendation.
 - `expectation` checks new readings against an insight without numpy, and keeps it current while they agree.
 - `model_expectation` derives the input of that check from a model.

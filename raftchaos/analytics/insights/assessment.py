@@ -1,6 +1,6 @@
 """Decides whether a metric is beyond a limit, or will be within the next half hour.
 
-The module `time_to_limit` looks further ahead.
+The module `time_to_limit` looks further ahead, and alone decides whether a resource will run out.
 
 A warning is about the level of a metric. Single readings beyond a limit are left to the anomaly detectors. The level
 follows a sudden change only after minutes, so until then the short window of the module `transitions` overrides it.
@@ -26,7 +26,7 @@ from raftchaos.analytics.insights import wording
 from raftchaos.analytics.insights.extrapolation import Extrapolation, extrapolate
 from raftchaos.analytics.insights.metric_model import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
-from raftchaos.analytics.insights.time_to_limit import with_long_range
+from raftchaos.analytics.insights.time_to_limit import with_time_to_limit
 from raftchaos.analytics.insights.transitions import ShortWindow, reading_noise
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import Crossing, Forecast, ForecastPoint, Insight, InsightStatus, Limit
@@ -50,6 +50,7 @@ _MAX_WIDTH_RATIO: Final = 4.0
 """A forecast says nothing useful if its interval is this many times as wide as that of the current regime."""
 _BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repeated for every reading.
 _BREACH_WINDOWS: Final = (CURRENT_READINGS, 30)  # A large excess shows in a few readings; a small one needs more.
+_NEWEST_SECONDS: Final = 300  # The recent readings of a host end less than this long ago.
 _BURST_READINGS: Final = 60
 _MIN_BURSTS: Final = 3  # Fewer bursts within these readings are outliers, and no pattern.
 _Z_80: Final = NormalDist().inv_cdf(0.9)  # The half-width of an 80 % interval, in standard deviations.
@@ -86,6 +87,7 @@ def assess(
     """
     usual = model.baseline.usual
     often_crossed = next((limit for limit in model.baseline.limits if _keeps_crossing(recent, limit)), None)
+    with_ended_breaches = recent
     for limit in model.baseline.limits:
         remaining = short_window.without_ended_breaches(limit, recent, usual)
         if remaining.reading_count > MIN_READINGS:
@@ -106,9 +108,12 @@ def assess(
             has_level_followed = limit.excess(insight.current) >= min(map(limit.excess, readings.tolist()))
             if not (insight.status is InsightStatus.BREACHED and has_level_followed):
                 insight = _after_sudden_change(insight, limit, readings)
+    # The short window of an objective is not free of faults, and no newer than its recent readings.
+    newest = short_window.read(_NEWEST_SECONDS) if model.descriptor.resource is not None else None
+    insight = with_time_to_limit(insight, model, with_ended_breaches, newest, has_warning=has_warning)
     if insight.status is InsightStatus.OK and often_crossed is not None:
         insight = replace(insight, status=InsightStatus.UNCERTAIN, limit=often_crossed)
-    return wording.with_wording(with_long_range(insight, model, recent, has_warning=has_warning))
+    return wording.with_wording(insight)
 
 
 def assess_without_model(
@@ -142,7 +147,6 @@ def assess_without_model(
             low=float(readings.min()),
             high=float(readings.max()),
             limit=limit,
-            crossing_probability=1.0,
             crossing=None,
             is_sudden=True,
         )
@@ -162,7 +166,6 @@ def _after_sudden_change(insight: Insight, limit: Limit, readings: Floats) -> In
         low=float(readings.min()),
         high=float(readings.max()),
         limit=limit,
-        crossing_probability=1.0 if is_breached else _TO_KEEP.probability,
         crossing=None,
         is_sudden=True,
     )
@@ -174,7 +177,7 @@ def _assess_level(model: MetricModel, recent: Series, now: float, *, has_warning
         # Among a day's readings, some run looks like the start of a rise. A real one is still there a reading later.
         earlier = recent.between(0, recent.times[np.isfinite(recent.values)][-1])
         if not _assess_readings(model, earlier, now, _TO_RAISE).status.is_warning:
-            insight = replace(insight, status=InsightStatus.UNCERTAIN, crossing_probability=_TO_RAISE.probability)
+            insight = replace(insight, status=InsightStatus.UNCERTAIN)
     return insight
 
 
@@ -271,7 +274,6 @@ def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoi
         probability = min(probability, present.warning_level.probability)
     if _is_breached(present, limit):
         status = InsightStatus.BREACHED
-        probability = 1.0
     elif probability > present.warning_level.probability:
         status = InsightStatus.APPROACHING
     elif probability > _WATCH_PROBABILITY or limit.excess(current) > 0:
@@ -282,7 +284,6 @@ def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoi
         _without_limit(model, present, points),
         status=status,
         limit=limit,
-        crossing_probability=probability,
         crossing=None if status in (InsightStatus.OK, InsightStatus.BREACHED) else _crossing(points, limit),
     )
 
@@ -311,7 +312,6 @@ def _without_limit(model: MetricModel, present: _Present, points: Sequence[Forec
         low=last.low95,
         high=last.high95,
         limit=None,
-        crossing_probability=0.0,
         crossing=None,
     )
 

@@ -111,14 +111,6 @@ def is_filling(expectation: Expectation, now: float) -> bool:
     return has_come_far and newest - min(latest_values) > _STILL_FILLING_HEADROOM * headroom
 
 
-def is_about_to_be_full(expectation: Expectation, now: float) -> bool:
-    """Return whether a disk without a warning will be full within five minutes if it goes on as in the last one."""
-    values = _values_since(expectation.readings, now - _MINUTE)
-    if expectation.insight.resource != "disk" or expectation.insight.is_alerting or not values:
-        return False
-    return values[-1] + _LEVEL_MINUTES * (values[-1] - values[0]) > FULL_PERCENT
-
-
 def seconds_valid(insight: Insight, now: float) -> float | None:
     """Return for how long an insight holds if its forecast comes true, or None if time alone does not change it."""
     if insight.is_sudden or (insight.status is InsightStatus.APPROACHING and insight.is_imminent):

@@ -6,8 +6,7 @@ regime is found as for a trend, so an insight agrees with `raftchaos analytics t
 
 from __future__ import annotations
 
-import math
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from statistics import NormalDist
 from typing import Final
 
@@ -16,7 +15,7 @@ import numpy as np
 from raftchaos.analytics.forecasts.results import widened_to_resolution
 from raftchaos.analytics.insights.metric_model import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline
-from raftchaos.analytics.results.views import Crossing, ForecastPoint, Limit
+from raftchaos.analytics.results.views import ForecastPoint
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.regime import Regime, find_regime
 from raftchaos.analytics.trends.segmentation import Estimate
@@ -67,25 +66,6 @@ def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolat
         is_moving=is_moving,
         points=tuple(widened_to_resolution(model.descriptor, point) for point in points),
     )
-
-
-def time_to_level(model: MetricModel, recent: Series, limit: Limit) -> Crossing | None:
-    """Return when the current regime and its 95 % interval reach a limit, or None if it is not expected to."""
-    readings = recent.readings
-    is_out_of_reach = limit.excess(float(readings[-1])) + _MAX_CONTINUATION_RATIO * np.ptp(readings) < 0
-    if is_out_of_reach:
-        return None
-    times = recent.end + recent.step * np.arange(_MAX_CONTINUATION_RATIO * len(recent), dtype=np.float64)
-    # An interval that is clipped to the metric's bounds would never pass a level at one of them.
-    unbounded = replace(model, descriptor=replace(model.descriptor, bounds=(-math.inf, math.inf)))
-    extrapolation = extrapolate(unbounded, recent, times)
-    by_high = next((point.at for point in extrapolation.points if limit.excess(point.high95) >= 0), None)
-    expected = next((point.at for point in extrapolation.points if limit.excess(point.value) >= 0), None)
-    by_low = next((point.at for point in extrapolation.points if limit.excess(point.low95) >= 0), None)
-    earliest, latest = (by_high, by_low) if limit.side == "upper" else (by_low, by_high)
-    if not extrapolation.is_moving or earliest is None or expected is None:
-        return None
-    return Crossing(earliest=earliest, expected=expected, latest=latest)
 
 
 def _remaining_steps(regime: Regime, baseline: Baseline) -> float:

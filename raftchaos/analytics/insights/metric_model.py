@@ -8,18 +8,15 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.forecasts.blocks import DAY
 from raftchaos.analytics.forecasts.long_range import LongRangeForecast, fit_long_range
 from raftchaos.analytics.forecasts.results import predict_metric
 from raftchaos.analytics.insights.thresholds import Baseline
 from raftchaos.analytics.results.analyst_report import LatestComponents
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import HORIZON_SECONDS, Forecast
-from raftchaos.analytics.series import Series
+from raftchaos.analytics.series import CompactSeries, Series
 from raftchaos.common.errors import RaftchaosError, UsageError
 
-_LATEST_STEPS: Final = 288  # A day of five-minute steps. The model itself follows a rise that has lasted longer.
-_RANGE_QUANTILES: Final = (0.005, 0.995)
 _DEFAULT_LIFETIME_SECONDS: Final = 600.0
 MAX_LIFETIME_SECONDS: Final = 3600.0
 """A model of the host is replaced after this time, even if all readings have agreed with it."""
@@ -57,10 +54,8 @@ class MetricModel:
     trend: float
     """The trend component of the last reading."""
     history_seconds: float
-    latest: Series
-    """The last readings to which the model was fitted."""
-    earlier_range: tuple[float, float]
-    """The range of the readings before the last day, or in the older half of a short history, without outliers."""
+    history: CompactSeries | None
+    """The readings to which the model was fitted. Only those of a resource are needed again."""
     baseline: Baseline
     proxy: str | None
     endpoints: tuple[str, ...]
@@ -91,16 +86,13 @@ def _fit(subject: Subject) -> MetricModel:
     horizon_seconds = min(HORIZON_SECONDS, len(series) * series.step)
     forecast_seconds = horizon_seconds + min(subject.lifetime_seconds, LIFETIME_PER_HISTORY * len(series) * series.step)
     fit = fit_long_range(series)
-    earlier = series.between(0, series.end - min(DAY, len(series) * series.step / 2))
-    lowest, highest = np.quantile(earlier.readings, _RANGE_QUANTILES).tolist()
     return MetricModel(
         descriptor=subject.descriptor,
         forecast=predict_metric(subject.descriptor, fit.model, series, subject.now, forecast_seconds),
         long_range=fit.forecast,
         trend=float(np.clip(fit.decomposed.components.trend[-1], *subject.descriptor.bounds)),
-        latest=Series(series.times[-_LATEST_STEPS:].copy(), series.values[-_LATEST_STEPS:].copy(), series.step),
-        earlier_range=(lowest, highest),
         history_seconds=len(series) * series.step,
+        history=CompactSeries.of(series) if subject.descriptor.is_exhaustible else None,
         baseline=subject.baseline.allowing_for(fit.forecast.seasonal_at(series.times)),
         proxy=subject.proxy,
         endpoints=subject.endpoints,

@@ -1,210 +1,257 @@
-"""Extends an insight from the next half hour to as far as the history supports, which is at most 30 days.
+"""Adds the time until a limit to an insight, up to 30 days ahead.
 
-Every expected crossing is reported, but only one within a week is a warning. It is none while a clean-up is likely to
-come first, or if it is merely the next peak of a season, which would keep the warning on forever.
+The time of a resource comes from `forecasts.depletion` alone, whether it is minutes or weeks away. That of a load or a
+latency comes from its model. Every expected crossing is reported, but only one within a week is a warning.
 """
 
 from __future__ import annotations
 
-import math
 from typing import Final, NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
 
-from raftchaos.analytics.forecasts.blocks import DAY, block_medians, steps_in
-from raftchaos.analytics.forecasts.long_range import LongRangeForecast
-from raftchaos.analytics.forecasts.preparation import MIN_READINGS
-from raftchaos.analytics.insights.extrapolation import time_to_level
+from raftchaos.analytics.forecasts.blocks import DAY
+from raftchaos.analytics.forecasts.depletion import MIN_RISE, NoEstimate, estimate_time_left
+from raftchaos.analytics.forecasts.long_range import MAX_SECONDS_AHEAD, MIN_LONG_HISTORY, LongRangeForecast
 from raftchaos.analytics.insights.metric_model import MetricModel
-from raftchaos.analytics.insights.thresholds import current_value
 from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
-from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit, Prediction
-from raftchaos.analytics.series import Series
-from raftchaos.analytics.spec.objective import ObjectiveKind
+from raftchaos.analytics.results.views import (
+    IMMINENT_SECONDS,
+    Crossing,
+    Insight,
+    InsightStatus,
+    Limit,
+    Prediction,
+    Projection,
+)
+from raftchaos.analytics.series import Floats, Series
 
-_RAISE_SECONDS: Final = 7 * DAY
-_KEEP_SECONDS: Final = 10 * DAY
-"""A warning lasts until its crossing is this far away (hysteresis), so that each new fit does not toggle it."""
+WARNING_SECONDS: Final = 7 * DAY
+"""A crossing that is expected within this time is a warning."""
+_HYSTERESIS: Final = 10 / 7
+"""A warning lasts while its crossing is this much further away, or its rise this much smaller, than it had to be."""
 _MAX_DIP_SECONDS: Final = 300  # An improvement ends a warning only once it has lasted longer than this.
-_SEASON_HISTORY_SECONDS: Final = 3 * DAY  # In a shorter history, the flank of a daily season may pass for a trend.
 _MIN_PEAK_GROWTH: Final = 0.05  # Peaks are growing if they rise by this share of the whole range of their forecast.
-_FILLING_STEPS: Final = 18  # These are 90 minutes. A load rarely rises for so long without a setback.
-_MONOTONIC_SHARE: Final = 0.9  # A resource that fills makes this share of all its movement toward the limit.
-_MIN_USED_HEADROOM: Final = 0.25  # A smaller rise may be a download, or a cache that is warming up.
-_MIN_DRIFT_RATIO: Final = 4.0  # A slower rise may be the busy hours of the growth that the forecast already has.
-_FULL: Final = Limit(FULL_PERCENT, "upper", "default")
 
 
-class LongRangeAssessment(NamedTuple):
-    """The comparison of a long-range forecast with one limit. The fields are those of `Insight`."""
+class _Readings(NamedTuple):
+    """Values with NaN for gaps, at ascending times whose spacing may vary."""
 
-    status: InsightStatus
-    crossing: Crossing | None
-    cleanup_level: float | None
+    times: Floats
+    values: Floats
 
 
-def assess_long_range(
-    forecast: LongRangeForecast, limit: Limit, current: float, now: float, *, has_warning: bool = False
-) -> LongRangeAssessment:
-    """Return when a forecast crosses a limit, and whether that deserves a warning.
+def with_time_to_limit(
+    insight: Insight, model: MetricModel, recent: Series, newest: Series | None, *, has_warning: bool
+) -> Insight:
+    """Return an insight about the next half hour, extended as far as the metric's history supports.
 
     Args:
-        forecast: The latest forecast of the metric.
-        limit: An upper or a lower limit.
-        current: The metric's present value. If it is better than the forecast allows, as after a clean-up since the
-            fit, the forecast is shifted by the difference.
-        now: The time from which to look ahead, in seconds since the epoch.
+        insight: The comparison of the metric's level and short forecast with its limits.
+        model: The latest model of the metric.
+        recent: The fault-free readings of about the last hour.
+        newest: Later fault-free readings in shorter steps, if the metric has them.
         has_warning: Whether the metric's previous insight was a warning.
     """
-    cleanup_level = forecast.cleanup_level(limit)
+    knows_daily_season = model.history_seconds >= MIN_LONG_HISTORY
+    if (knows_daily_season or model.descriptor.is_exhaustible) and not insight.is_sudden:
+        insight = _with_end_of_forecast(insight, model)
+    if model.history is not None and model.baseline.limits:
+        readings = _joined(model.history.series(), recent, newest)
+        of_resource = _assess_resource(insight, model, readings, has_warning=has_warning)
+        if of_resource is not None:
+            return of_resource
+    if not knows_daily_season or insight.is_sudden or insight.status.is_warning:
+        return insight
+    return _assess_load(insight, model, recent, has_warning=has_warning)
+
+
+def _with_end_of_forecast(insight: Insight, model: MetricModel) -> Insight:
+    end = model.long_range.end
+    if end <= insight.due_at:
+        return insight
+    return replace(insight, lookahead_seconds=end - insight.made_at, long_range=_prediction(model, end))
+
+
+def _prediction(model: MetricModel, time: float) -> Prediction:
+    value, low, high = np.clip(model.long_range.at(time), *model.descriptor.bounds).tolist()
+    return Prediction(at=time, value=value, low=low, high=high)
+
+
+def _is_near(crossing: Crossing, now: float, *, has_warning: bool) -> bool:
+    seconds = _HYSTERESIS * WARNING_SECONDS if has_warning else WARNING_SECONDS
+    return crossing.expected is not None and crossing.expected - now <= seconds
+
+
+# ---- Resources
+
+
+def _assess_resource(insight: Insight, model: MetricModel, readings: _Readings, *, has_warning: bool) -> Insight | None:
+    """Return the insight with the time at which its resource runs out, or None if the series behaves like a load.
+
+    The short forecast would continue the rise before each routine clean-up, so only its verdict on the present is kept.
+    """
+    outcomes = [_assess_limit(insight, limit, readings, has_warning=has_warning) for limit in model.baseline.limits]
+    running_out = [outcome for outcome in outcomes if isinstance(outcome, Insight)]
+    if running_out:
+        return min(running_out, key=lambda outcome: outcome.seconds_to_limit(outcome.made_at) or 0.0)
+    if NoEstimate.REACHES_LIMIT in outcomes:
+        return None
+    if insight.limit is None or insight.is_sudden or insight.is_beyond_limit(insight.current):
+        return insight
+    return _without_contradiction(replace(insight, status=InsightStatus.OK, crossing=None), model, insight.limit)
+
+
+def _assess_limit(insight: Insight, limit: Limit, readings: _Readings, *, has_warning: bool) -> Insight | NoEstimate:
+    outcome = _with_estimate(insight, limit, readings, has_warning=has_warning)
+    if not has_warning or (isinstance(outcome, Insight) and outcome.status.is_warning):
+        return outcome
+    before_dip = _with_estimate(insight, limit, _until_latest_peak(readings, limit), has_warning=True)
+    # Holding on to a crossing within the hour would announce it although the resource has just been freed.
+    if isinstance(before_dip, Insight) and (before_dip.seconds_to_limit(insight.made_at) or 0.0) > IMMINENT_SECONDS:
+        return before_dip if before_dip.status.is_warning else outcome
+    return outcome
+
+
+def _with_estimate(insight: Insight, limit: Limit, readings: _Readings, *, has_warning: bool) -> Insight | NoEstimate:
+    level = _level_of_exhaustion(limit)
+    sign = 1 if limit.side == "upper" else -1
+    time_left = estimate_time_left(
+        readings.times,
+        sign * readings.values,
+        sign * limit.value,
+        capacity=sign * level,
+        min_rise=MIN_RISE / _HYSTERESIS if has_warning else MIN_RISE,
+    )
+    if isinstance(time_left, NoEstimate):
+        return time_left
+    is_breached = insight.status is InsightStatus.BREACHED
+    # During a breach, only the time until the resource is full is still of interest.
+    if time_left.expected > MAX_SECONDS_AHEAD or (is_breached and level == limit.value):
+        return NoEstimate.NOT_RISING
+    start_at = float(readings.times[-1])
+    start_value = float(readings.values[-1])
+    expected_at = start_at + time_left.expected
+    crossing = Crossing(
+        earliest=start_at + time_left.earliest,
+        expected=expected_at,
+        latest=start_at + time_left.latest,
+        is_exhaustion=level != limit.value,
+    )
+    slowest, fastest = ((level - start_value) / seconds for seconds in (time_left.latest, time_left.earliest))
+    projection = Projection(
+        start_at=start_at,
+        start_value=start_value,
+        end_at=start_at + time_left.latest,
+        level=level,
+        per_second=(level - start_value) / time_left.expected,
+        low_per_second=min(slowest, fastest),
+        high_per_second=max(slowest, fastest),
+    )
+    if is_breached:
+        status = InsightStatus.BREACHED
+    elif _is_near(crossing, insight.made_at, has_warning=has_warning):
+        status = InsightStatus.APPROACHING
+    else:
+        status = InsightStatus.UNCERTAIN
+    return replace(
+        insight,
+        status=status,
+        limit=limit,
+        crossing=crossing,
+        projection=projection,
+        long_range=projection.at(expected_at),
+        lookahead_seconds=max(insight.lookahead_seconds, expected_at - insight.made_at),
+    )
+
+
+def _level_of_exhaustion(limit: Limit) -> float:
+    """Return the usage whose time is reported. A default limit only leaves time to act before the resource is full."""
+    return FULL_PERCENT if limit.source == "default" else limit.value
+
+
+def _without_contradiction(insight: Insight, model: MetricModel, limit: Limit) -> Insight:
+    """Give an insight without a crossing a flat projection if its model, which expects no clean-ups, has a crossing."""
+    level = _level_of_exhaustion(limit)
+    by_model = model.long_range.time_to_limit(replace(limit, value=level), insight.made_at)
+    if by_model is None and not insight.is_beyond_limit(insight.predicted):
+        return insight
+    end_at = insight.made_at + insight.lookahead_seconds
+    projection = Projection(start_at=insight.made_at, start_value=insight.current, end_at=end_at, level=level)
+    return replace(insight, projection=projection, long_range=projection.at(end_at))
+
+
+def _joined(history: Series, recent: Series, newest: Series | None) -> _Readings:
+    """Return the history until `recent` begins, `recent`, and what `newest` has after it, up to the last reading."""
+    history = history.between(0, recent.times[0])
+    gap_times = np.arange(history.end, recent.times[0], history.step) if len(history) else np.empty(0)
+    parts = [history, _Readings(gap_times, np.full(len(gap_times), np.nan)), recent]
+    if newest is not None:
+        parts.append(newest.between(recent.end, np.inf))
+    times = np.concatenate([part.times for part in parts])
+    values = np.concatenate([part.values for part in parts])
+    count = np.flatnonzero(np.isfinite(values))[-1] + 1
+    return _Readings(times[:count], values[:count])
+
+
+def _until_latest_peak(readings: _Readings, limit: Limit) -> _Readings:
+    """Return the readings up to the one that was nearest to the limit within `_MAX_DIP_SECONDS`."""
+    positions = np.flatnonzero((readings.times >= readings.times[-1] - _MAX_DIP_SECONDS) & np.isfinite(readings.values))
+    peak = max(reversed(positions.tolist()), key=lambda position: limit.excess(float(readings.values[position])))
+    return _Readings(readings.times[: peak + 1], readings.values[: peak + 1])
+
+
+# ---- Loads and latencies
+
+
+def _assess_load(insight: Insight, model: MetricModel, recent: Series, *, has_warning: bool) -> Insight:
+    """Return the insight with the first crossing of the long-range forecast, if that is more urgent."""
+    forecast = model.long_range
+    levels = [insight.current]
+    if has_warning:
+        levels += recent.between(recent.times[-1] - _MAX_DIP_SECONDS, recent.end).readings.tolist()
+    candidates = []
+    for limit in model.baseline.limits:
+        crossing = _crossing_of_forecast(forecast, limit, max(levels, key=limit.excess), insight.made_at)
+        if crossing is None or crossing.expected is None:
+            continue
+        # A limit that is derived from the history will have moved by then.
+        is_reliable = limit.source != "history" and _is_worsening(forecast, limit)
+        is_warning = is_reliable and _is_near(crossing, insight.made_at, has_warning=has_warning)
+        if is_warning or insight.seconds_to_limit(insight.made_at) is None:
+            status = InsightStatus.APPROACHING if is_warning else InsightStatus.UNCERTAIN
+            prediction = _prediction(model, crossing.expected)
+            candidates.append(replace(insight, status=status, limit=limit, crossing=crossing, long_range=prediction))
+    return min(
+        candidates,
+        key=lambda candidate: (not candidate.is_alerting, candidate.seconds_to_limit(candidate.made_at) or 0.0),
+        default=insight,
+    )
+
+
+def _crossing_of_forecast(forecast: LongRangeForecast, limit: Limit, current: float, now: float) -> Crossing | None:
+    """Return when a forecast crosses a limit. It is shifted if `current` is better than its interval allows."""
     predicted = forecast.at(now)
     best_predicted = min(predicted.low, predicted.high, key=limit.excess)
     improvement = best_predicted - min(current, best_predicted, key=limit.excess)
     remaining = forecast.time_to_limit(replace(limit, value=limit.value + improvement), now)
     if remaining is None:
-        return LongRangeAssessment(InsightStatus.OK, None, cleanup_level)
-    crossing = Crossing(
+        return None
+    return Crossing(
         earliest=now + remaining.earliest,
         expected=now + remaining.expected,
         latest=None if remaining.latest is None else now + remaining.latest,
     )
-    is_near = remaining.expected <= (_KEEP_SECONDS if has_warning else _RAISE_SECONDS)
-    is_warning = is_near and _is_worsening(forecast, limit) and not _awaits_cleanup(limit, current, cleanup_level)
-    status = InsightStatus.APPROACHING if is_warning else InsightStatus.UNCERTAIN
-    return LongRangeAssessment(status, crossing, cleanup_level)
-
-
-def with_long_range(insight: Insight, model: MetricModel, recent: Series, *, has_warning: bool) -> Insight:
-    """Add what lies beyond its horizon to the insight of a metric with the latest readings `recent`.
-
-    A warning about the next half hour is more urgent, and stays as it is.
-    """
-    forecast = model.long_range
-    if insight.is_sudden or not (_knows_daily_season(model) or _accumulates(model)):
-        return insight
-    if forecast.end > insight.due_at:
-        value, low, high = np.clip(forecast.at(forecast.end), *model.descriptor.bounds).tolist()
-        insight = replace(
-            insight,
-            lookahead_seconds=forecast.end - insight.made_at,
-            long_range=Prediction(at=forecast.end, value=value, low=low, high=high),
-        )
-    if insight.status is InsightStatus.APPROACHING or not model.baseline.limits:
-        return insight
-    assessments = {
-        limit: _assess_limit(insight, model, recent, limit, has_warning=has_warning) for limit in model.baseline.limits
-    }
-    limit = min(assessments, key=lambda limit: _urgency(assessments[limit]))
-    status, crossing, cleanup_level = assessments[limit]
-    if crossing is None:
-        return insight
-    if insight.status is InsightStatus.BREACHED:
-        is_still_filling = crossing.is_exhaustion and insight.current < FULL_PERCENT
-        return replace(insight, crossing=crossing, cleanup_level=cleanup_level) if is_still_filling else insight
-    if not status.is_warning and insight.seconds_to_limit(insight.made_at) is not None:
-        return insight
-    if crossing.expected is not None:
-        level = _FULL if crossing.is_exhaustion else limit
-        insight = replace(insight, long_range=_prediction_at_crossing(model, crossing.expected, level))
-    return replace(insight, status=status, limit=limit, crossing=crossing, cleanup_level=cleanup_level)
-
-
-def _prediction_at_crossing(model: MetricModel, time: float, limit: Limit) -> Prediction | None:
-    """Return the forecast for the time of a crossing, or None if only the latest readings lead to that crossing."""
-    if time > model.long_range.end:
-        return None
-    value, low, high = np.clip(model.long_range.at(time), *model.descriptor.bounds).tolist()
-    reaches_limit = max(limit.excess(low), limit.excess(high)) >= 0
-    return Prediction(at=time, value=value, low=low, high=high) if reaches_limit else None
-
-
-def _assess_limit(
-    insight: Insight, model: MetricModel, recent: Series, limit: Limit, *, has_warning: bool
-) -> LongRangeAssessment:
-    # A default limit only leaves time to act. What users want to know is when the resource runs out.
-    is_exhaustion = limit.source == "default" and model.descriptor.resource in ("disk", "memory")
-    level = _FULL if is_exhaustion else limit
-    current = insight.current
-    if has_warning:
-        latest = recent.between(recent.times[-1] - _MAX_DIP_SECONDS, recent.end).readings
-        current = max(current, *latest.tolist(), key=level.excess)
-    assessment = assess_long_range(model.long_range, level, current, insight.made_at, has_warning=has_warning)
-    if assessment.crossing is not None:
-        is_unusual = level.excess(insight.current) > max(map(level.excess, (model.baseline.low, model.baseline.high)))
-        has_come_far = model.baseline.used_headroom(insight.current, level) >= _MIN_USED_HEADROOM
-        is_clear = is_unusual and has_come_far and assessment.crossing.latest is not None
-        is_reliable = _knows_daily_season(model) or has_warning or is_clear
-        # A limit that is derived from the history will have moved by then.
-        if not is_reliable or limit.source == "history":
-            assessment = assessment._replace(status=InsightStatus.UNCERTAIN)
-    # The model of the whole history does not continue a rise that began only hours ago.
-    if _may_be_filling(model, recent, level) and (crossing := _crossing_of_regime(model, recent, level)):
-        is_reliable = has_warning or crossing.latest is not None
-        is_warning = is_reliable and not _awaits_cleanup(level, insight.current, assessment.cleanup_level)
-        status = InsightStatus.APPROACHING if is_warning else InsightStatus.UNCERTAIN
-        of_regime = assessment._replace(status=status, crossing=crossing)
-        # Where both agree, the forecast's range is kept, since it comes from the errors of earlier forecasts.
-        earliest = assessment.crossing.earliest if assessment.crossing else math.inf
-        if not assessment.status.is_warning or (crossing.expected or math.inf) < earliest:
-            assessment = min(assessment, of_regime, key=_urgency)
-    if assessment.crossing is None:
-        return assessment
-    return assessment._replace(crossing=replace(assessment.crossing, is_exhaustion=is_exhaustion))
-
-
-def _may_be_filling(model: MetricModel, recent: Series, limit: Limit) -> bool:
-    """Return whether a recent move toward a limit may be continued for hours.
-
-    The saturation of an objective can be a disk, but also a load that comes and goes. It must therefore have left the
-    range of the earlier days, outrun its drift, and hardly have turned around in its latest readings.
-    """
-    if model.descriptor.objective is None:
-        return model.descriptor.resource == "disk"
-    if not (_accumulates(model) and _knows_daily_season(model)):
-        return False
-    if limit.excess(current_value(recent)) <= max(map(limit.excess, model.earlier_range)):
-        return False
-    drift = abs(model.long_range.drift_per_second) * len(recent) * recent.step
-    if np.ptp(recent.readings) < _MIN_DRIFT_RATIO * drift:
-        return False
-    # Longer parts would smooth away the setbacks by which a load is recognized.
-    part_length = min(steps_in(model.long_range.step, recent.step), recent.reading_count // MIN_READINGS)
-    levels = block_medians(recent.readings, part_length)[-_FILLING_STEPS:]
-    excesses = [limit.excess(level) for level in levels.tolist()]
-    return bool(excesses[-1] - excesses[0] > _MONOTONIC_SHARE * np.abs(np.diff(excesses)).sum())
-
-
-def _crossing_of_regime(model: MetricModel, recent: Series, limit: Limit) -> Crossing | None:
-    """Return when a rise or fall that is going on reaches a limit. A longer one is continued further."""
-    crossing = time_to_level(model, recent, limit)
-    if crossing is not None or model.latest.reading_count <= MIN_READINGS:
-        return crossing
-    least_excess_at_fit = min(map(limit.excess, model.latest.readings[-MIN_READINGS:].tolist()))
-    has_improved_since_fit = limit.excess(current_value(recent)) < least_excess_at_fit
-    return None if has_improved_since_fit else time_to_level(model, model.latest, limit)
-
-
-def _urgency(assessment: LongRangeAssessment) -> tuple[int, float]:
-    expected = assessment.crossing.expected if assessment.crossing else None
-    return list(InsightStatus).index(assessment.status), expected or 0.0
-
-
-def _knows_daily_season(model: MetricModel) -> bool:
-    return model.history_seconds >= _SEASON_HISTORY_SECONDS
-
-
-def _accumulates(model: MetricModel) -> bool:
-    """Return whether a metric is likely to be an amount that builds up, and not a load that follows the time of day."""
-    return model.descriptor.kind is ObjectiveKind.SATURATION and model.descriptor.resource != "cpu"
-
-
-def _awaits_cleanup(limit: Limit, current: float, cleanup_level: float | None) -> bool:
-    return cleanup_level is not None and limit.excess(current) <= limit.excess(cleanup_level)
 
 
 def _is_worsening(forecast: LongRangeForecast, limit: Limit) -> bool:
-    """Return whether the last cycle of a forecast goes further toward a limit, or beyond it, than the first."""
+    """Return whether the last cycle of a forecast goes further toward a limit, or beyond it, than the first.
+
+    The next peak of a season would otherwise keep a warning on forever. So would a rise that is reset regularly.
+    """
+    if len(forecast.cleanups) > 1:
+        return False
     cycle_seconds = forecast.step * max(map(len, forecast.cycles), default=0)
     cycle_seconds = min(cycle_seconds, (forecast.end - forecast.start) / 2)
     toward_limit = forecast.median if limit.side == "upper" else -forecast.median

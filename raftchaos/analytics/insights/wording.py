@@ -51,6 +51,7 @@ _OBJECTIVE_ADVICE: Final = {
 }
 """The advice holds for either side, since a query may return the successes or the free space."""
 _TIME_UNITS: Final = (("days", 86_400), ("hours", 3600), ("min", 60))
+_MAX_LATEST_RATIO: Final = 20  # A later end of a range tells nothing, as in "in 40 min (27 to 9000)".
 
 
 def with_wording(insight: Insight) -> Insight:
@@ -85,10 +86,6 @@ def _is_running_out(insight: Insight) -> bool:
     return is_exhaustion and insight.status is not InsightStatus.BREACHED
 
 
-def _awaits_cleanup(insight: Insight) -> bool:
-    return insight.cleanup_level is not None and not insight.status.is_warning
-
-
 def _comparison(insight: Insight) -> str:
     limit = insight.limit
     if limit is None:
@@ -105,7 +102,7 @@ def _comparison(insight: Insight) -> str:
     if insight.status is InsightStatus.BREACHED:
         breach = f"at {limit_text}" if insight.current == limit.value else f"{beyond} {limit_text}"
         return f"{breach}, and it will {_exhaustion(insight)} {distant_time}" if distant_time else breach
-    if insight.is_sudden:
+    if insight.is_sudden and not distant_time:
         return f"and has just returned to within {limit_text}"
     if limit.excess(insight.current) > 0:
         return f"and may already be {beyond} {limit_text}"
@@ -125,22 +122,18 @@ def _details(insight: Insight) -> Iterator[str]:
         if _is_running_out(insight):
             share = quantity(insight.current)
             yield f"It uses {share} of them now." if counts_inodes(insight.metric) else f"It is {share} full now."
-        if insight.cleanup_level is not None:
-            yield f"Earlier clean-ups came at {quantity(insight.cleanup_level)} at the latest."
     elif insight.status is not InsightStatus.APPROACHING and (crossing_time := _crossing_time(insight)):
         yield f"That may happen {crossing_time}."
     if insight.status.is_warning and insight.limit is not None and insight.limit.source == "history":
         yield f"The usual value is {quantity(insight.usual)}, and raftchaos derived the limit from it."
     if insight.status is not InsightStatus.OK and insight.endpoints and not endpoint_of(insight.metric):
         yield f"It mainly concerns {', '.join(insight.endpoints)}."
-    if not (is_distant or insight.is_unforeseen_breach or insight.is_sudden):
+    if not (is_distant or insight.is_unforeseen_breach or insight.is_sudden or insight.projection):
         yield (
             f"Expect {quantity(insight.predicted)} in {insight.horizon_seconds / 60:.0f} min "
             f"(single readings: {quantity(insight.low)} to {quantity(insight.high)})."
         )
-    if _awaits_cleanup(insight):
-        yield "Check that the next clean-up will run."
-    elif (insight.status.is_warning or is_distant) and insight.limit is not None:
+    if (insight.status.is_warning or is_distant) and insight.limit is not None:
         yield _advice(insight, insight.limit)
 
 
@@ -169,23 +162,27 @@ def _crossing_time(insight: Insight) -> str | None:
 
 
 def _distant_time(insight: Insight) -> str | None:
-    """Say when an exhaustion or a crossing after the short forecast is expected, or return None if neither is."""
+    """Say when a resource runs out or a crossing after the short forecast is expected, or return None if neither is."""
     crossing = insight.crossing
     if crossing is None or crossing.expected is None:
         return None
-    if crossing.expected <= insight.due_at and not crossing.is_exhaustion:
+    if crossing.expected <= insight.due_at and not (crossing.is_exhaustion or insight.projection):
         return None
-    time = _time_with_range(crossing.expected, crossing, insight.made_at)
-    return f"{time}, unless it is cleaned, as before" if _awaits_cleanup(insight) else time
+    return time_with_range(crossing, insight.made_at)
 
 
-def _time_with_range(expected: float, crossing: Crossing, now: float) -> str:
-    """Return a phrase such as `in 3 days (2 to 5)`. The range is rounded outward."""
-    seconds = max(0.0, expected - now)
-    unit, unit_seconds = next(((name, size) for name, size in _TIME_UNITS if seconds >= 2 * size), _TIME_UNITS[-1])
+def time_with_range(crossing: Crossing, now: float) -> str:
+    """Return a phrase such as `in 3 days (2 to 5)`. The range is rounded outward, and an exact time has none."""
+    seconds = (crossing.earliest if crossing.expected is None else crossing.expected) - now
+    shortest_unit = _TIME_UNITS[-1]
+    if seconds < shortest_unit[1]:
+        return "at any moment"
+    unit, unit_seconds = next(((name, size) for name, size in _TIME_UNITS if seconds >= 2 * size), shortest_unit)
     time = f"in {round(seconds / unit_seconds)} {unit}"
+    if crossing.earliest == crossing.latest:
+        return time
     earliest = math.floor(max(0.0, crossing.earliest - now) / unit_seconds)
-    if crossing.latest is None:
+    if crossing.latest is None or crossing.latest - now > _MAX_LATEST_RATIO * seconds:
         return f"{time} ({earliest} at the earliest)" if earliest else f"{time} (perhaps much sooner or later)"
     latest = max(earliest + 1, math.ceil((crossing.latest - now) / unit_seconds))
     return f"{time} ({earliest} to {latest})" if earliest else f"{time} ({latest} at the latest)"

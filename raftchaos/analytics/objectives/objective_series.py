@@ -41,7 +41,6 @@ _STALE_STEPS: Final = 2  # A series is stale if its newest reading is older than
 _COLLECTION_DELAY_SECONDS: Final = 120.0
 _MAX_BREACH_DELAY_SECONDS: Final = 180  # With long steps, fewer readings confirm a breach.
 _MAX_FAULT_FREE_AGE_SECONDS: Final = 900.0  # Readings from before a longer fault do not show that all is well.
-_NEAR_CROSSING_SECONDS: Final = 86_400.0  # Such a warning may rest on a rise that has ended since the fit.
 
 
 @dataclass(kw_only=True)
@@ -153,8 +152,6 @@ class ObjectiveSeries(TrackedSeries):
         series = self._training_series()
         if isinstance(series, NoInsightReason):
             return series
-        if self._may_end_in_dip(series):
-            series = usable_part(series.between(0, series.times[-1]))
         descriptor = self.descriptor()
         return Subject(
             descriptor=descriptor,
@@ -188,7 +185,7 @@ class ObjectiveSeries(TrackedSeries):
             fitted_at=self.fitted_at,
             components=None if self.model is None else self.model.components_at(self.readings.newest_at, current),
             trend_per_hour=self.trend_per_hour,
-            outlook=() if self.model is None else _outlook(self.model, now),
+            outlook=() if self.model is None else _outlook(self.model, insight, now),
             anomaly_severity=max(severities, default=0.0),
         )
 
@@ -205,8 +202,6 @@ class ObjectiveSeries(TrackedSeries):
         outcome = super()._judge(now)
         if model is None or isinstance(outcome, NoInsightReason):
             return breach or outcome
-        if outcome.status is InsightStatus.APPROACHING:
-            self.is_outdated |= (outcome.seconds_to_limit(now) or 0.0) < _NEAR_CROSSING_SECONDS
         if breach is not None:
             return outcome if outcome.status is InsightStatus.BREACHED else breach
         faults = self._query.fault_periods
@@ -259,14 +254,6 @@ class ObjectiveSeries(TrackedSeries):
             lost.append(earlier.reading_count * earlier.step)
         return max(lost, default=0.0)
 
-    def _may_end_in_dip(self, series: Series) -> bool:
-        """Return whether the last reading improves on a warning. A fit would take it for the new level."""
-        insight = self.assessment
-        if insight is None or insight.limit is None or insight.status is not InsightStatus.APPROACHING:
-            return False
-        earlier, last = map(insight.limit.excess, series.readings[-2:].tolist())
-        return last < earlier and series.reading_count > 2 * MIN_READINGS
-
     def _input(self, now: float) -> tuple[float, int, NoInsightReason | None]:
         return self.readings.newest_at, self._query.history_count, self._staleness(now)
 
@@ -307,11 +294,16 @@ class ObjectiveSeries(TrackedSeries):
             }
 
 
-def _outlook(model: MetricModel, now: float) -> tuple[OutlookPoint, ...]:
+def _outlook(model: MetricModel, insight: Insight | None, now: float) -> tuple[OutlookPoint, ...]:
+    """Return points of the insight's projection, which agree with its time, or else those of the model."""
+    projection = None if insight is None else insight.projection
     lowest, _ = model.descriptor.bounds
     points = []
     for seconds in OUTLOOK_SECONDS:
-        if now + seconds <= model.long_range.end:
+        if projection is not None and now + seconds <= projection.end_at:
+            prediction = projection.at(now + seconds)
+            points.append(OutlookPoint(seconds, prediction.value, prediction.low, prediction.high))
+        elif projection is None and now + seconds <= model.long_range.end:
             value, low, high = (max(lowest, number) for number in model.long_range.at(now + seconds))
             points.append(OutlookPoint(seconds, value, low, high))
     return tuple(points)

@@ -32,7 +32,7 @@ _SELECTOR: Final = re.compile(rf"[\w-]+(\{{ *({_LABEL.pattern}[ ,]*)*\}})?")
 
 
 class OutlookPoint(ApiObject, frozen=True):
-    """The forecast for one time, with its 95% prediction interval."""
+    """The forecast for one time, with its 95% prediction interval or the band of its projection."""
 
     seconds_ahead: int
     value: float

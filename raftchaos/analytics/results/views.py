@@ -352,7 +352,7 @@ class Limit(ApiObject, frozen=True):
 
 
 class Crossing(ApiObject, frozen=True):
-    """The range of times in which a metric will probably cross a limit, up to 30 days ahead."""
+    """The time at which a metric will cross a limit, up to 30 days ahead, with its 80% range."""
 
     earliest: float
     latest: float | None
@@ -364,12 +364,35 @@ class Crossing(ApiObject, frozen=True):
 
 
 class Prediction(ApiObject, frozen=True):
-    """The predicted value of a metric at one time, with its 95% prediction interval."""
+    """The predicted value of a metric at one time, with its 95% prediction interval or the band of its projection."""
 
     at: float
     value: float
     low: float
     high: float
+
+
+class Projection(ApiObject, frozen=True, kw_only=True):
+    """Three straight lines from a resource's latest reading, which reach `level` at the three times of its crossing."""
+
+    start_at: float
+    start_value: float
+    end_at: float
+    level: float
+    """The value at which the resource runs out."""
+    per_second: float = 0.0
+    """The slope of the line to the expected time. All slopes are 0 if no crossing is expected."""
+    low_per_second: float = 0.0
+    high_per_second: float = 0.0
+
+    def at(self, time: float) -> Prediction:
+        """Return the values of the lines at a time. They end at `level`."""
+        lowest, highest = sorted((self.start_value, self.level))
+        value, low, high = (
+            min(highest, max(lowest, self.start_value + slope * (time - self.start_at)))
+            for slope in (self.per_second, self.low_per_second, self.high_per_second)
+        )
+        return Prediction(at=time, value=value, low=low, high=high)
 
 
 class Insight(ApiObject, frozen=True):
@@ -401,11 +424,6 @@ class Insight(ApiObject, frozen=True):
     """The upper bound of the 95% prediction interval."""
     limit: Limit | None
     """The limit that is most at risk, or null for an objective without one."""
-    crossing_probability: float
-    """The probability that the metric is beyond its limit, at the worst step until `dueAt`.
-
-    It is above 0.8 only for a warning, and capped at that value while a rise may be part of an unknown season.
-    """
     crossing: Crossing | None
     """When the limit may be crossed, or null if it already is or probably will not be.
 
@@ -439,9 +457,12 @@ class Insight(ApiObject, frozen=True):
     lookahead_seconds: float = 0.0
     """How far ahead a crossing was looked for. This grows with the history, up to 30 days."""
     long_range: Prediction | None = None
-    """The prediction for the expected crossing, or else for the end of that time, if the model has one."""
-    cleanup_level: float | None = None
-    """The level up to which the metric got before its earlier clean-ups, if it had any and a crossing lies ahead."""
+    """The prediction for the expected crossing, or else for the end of that time, if there is one."""
+    projection: Projection | None = None
+    """The expected course of a resource, which charts show in place of the model's forecast.
+
+    A resource has one if it has a crossing, or if only its model, which expects no clean-ups, has one.
+    """
 
     @property
     def is_alerting(self) -> bool:

@@ -114,7 +114,9 @@ def _insight_values(insight: Insight, now: float) -> Iterator[_Value]:
 
 
 def _exported_prediction(insight: Insight) -> Prediction:
-    """Return the long-range prediction for a distant crossing, a disk or an objective, and else the short one."""
+    """Return the long-range prediction of a projection, distant crossing, disk or objective, or else the short one."""
+    if insight.long_range is not None and insight.projection is not None:
+        return insight.long_range
     if insight.long_range is not None and not insight.is_imminent:
         expects_crossing = insight.seconds_to_limit(insight.made_at) is not None
         if expects_crossing or insight.objective is not None or insight.resource == "disk":

@@ -23,7 +23,6 @@ WARNING = Insight(
     low=0.0,
     high=0.2,
     limit=Limit(0.05, "upper", "objective"),
-    crossing_probability=0.9,
     crossing=Crossing(300.0, 900.0),
     summary="Act soon: the error rate is 3 %, and will probably exceed its objective of 5 % in 5 to 16 min.",
     recommendation="Read the upstream's log.",

@@ -163,13 +163,6 @@ def test_a_small_forecast_reaches_as_far_as_its_history_supports(history_days: f
 # ---- clean-ups
 
 
-def test_the_level_of_earlier_cleanups_is_the_one_nearest_to_the_limit() -> None:
-    used = long_range(CLEANED)
-    assert used.cleanup_level(FULL) == pytest.approx(91.5, abs=0.2)
-    assert used.cleanup_level(EMPTY) is None
-    assert long_range(100 - CLEANED).cleanup_level(EMPTY) == pytest.approx(8.5, abs=0.2)
-
-
 def test_a_cleanup_that_takes_half_an_hour_counts_once() -> None:
     (cleanup,) = find_cleanups(series(GROWING + np.interp(DAYS, [-4, -3.98], [30, 0])))
     assert (cleanup.before, cleanup.after) == pytest.approx((95, 65), abs=0.3)

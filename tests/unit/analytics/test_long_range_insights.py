@@ -12,12 +12,16 @@ from msgspec.structs import replace
 
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from raftchaos.analytics.analyst.saved_warnings import WARNINGS_FILE_NAME, load_warnings, save_warnings
-from raftchaos.analytics.forecasts.long_range import fit_long_range
-from raftchaos.analytics.insights.time_to_limit import assess_long_range
+from raftchaos.analytics.insights.assessment import assess
+from raftchaos.analytics.insights.metric_model import MetricModel, Subject, fit_all
+from raftchaos.analytics.insights.thresholds import baseline_with_limits
+from raftchaos.analytics.insights.transitions import ShortWindow
 from raftchaos.analytics.insights.wording import with_wording
+from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.recorded_metrics import with_mountpoint
 from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit, NoInsightReason
 from raftchaos.analytics.series import Series
+from raftchaos.analytics.spec.objective import ObjectiveKind
 from tests.support.analytics.traffic import START
 
 HOUR = 3600
@@ -69,6 +73,17 @@ def test_a_disk_that_fills_in_days_alerts_but_is_not_imminent(warning: Insight) 
     assert f"`du -xh -d1 {MOUNTPOINT}`" in warning.recommendation
 
 
+def test_the_lines_of_a_projection_reach_the_limit_at_the_times_of_the_crossing(warning: Insight) -> None:
+    projection = warning.projection
+    crossing = warning.crossing
+    assert projection is not None
+    assert crossing is not None
+    for line, time in (("high", crossing.earliest), ("value", crossing.expected), ("low", crossing.latest)):
+        assert time is not None
+        assert getattr(projection.at(time), line) == pytest.approx(100)
+        assert getattr(projection.at(time - HOUR), line) < 100
+
+
 @pytest.mark.parametrize(
     ("earliest", "expected", "latest", "text"),
     [
@@ -76,6 +91,9 @@ def test_a_disk_that_fills_in_days_alerts_but_is_not_imminent(warning: Insight) 
         (20 * HOUR, 30 * HOUR, None, "in 30 hours (20 at the earliest)"),
         (HOUR, 3 * DAY, 4 * DAY, "in 3 days (4 at the latest)"),
         (3000, 3600, 4200, "in 60 min (50 to 70)"),
+        (3000, 3600, 3 * DAY, "in 60 min (50 at the earliest)"),
+        (3 * DAY, 3 * DAY, 3 * DAY, "in 3 days"),
+        (-60, 30, 300, "at any moment"),
     ],
 )
 def test_the_wording_of_a_time(
@@ -107,17 +125,17 @@ def test_a_cleaned_disk_alerts_only_above_the_level_of_its_clean_ups(days: int, 
         return 40 + 9 * (day - max(cleanup for cleanup in (0, 2.3, 6.1, 9.2) if cleanup <= day))
 
     (insight,) = disk_engine(days, percent_at).generate_insights()
-    assert insight.cleanup_level == pytest.approx(74, abs=1)
-    assert insight.is_alerting is is_alerting
-    assert insight.summary.endswith("unless it is cleaned, as before.") is not is_alerting
+    assert insight.status is (InsightStatus.APPROACHING if is_alerting else InsightStatus.OK)
+    assert insight.projection is not None, "the forecast of the model expects no clean-up"
+    assert insight.projection.at(insight.made_at + 30 * DAY).value == (100 if is_alerting else insight.current)
 
 
 @pytest.mark.simulation
 def test_a_clean_up_ends_the_warning_before_the_next_fit() -> None:
     engine = disk_engine(4, lambda day: 72 + 4 * day)
     assert engine.generate_insights()[0].is_alerting
-    # The last two minutes of the recording are not complete yet.
-    assert continued(engine, 7, {MOUNTPOINT: 30})[0].is_alerting, "five complete minutes may be a dip"
+    # The newest reading is not complete yet.
+    assert continued(engine, 6, {MOUNTPOINT: 30})[0].is_alerting, "five complete minutes may be a dip"
     assert not continued(engine, 1, {MOUNTPOINT: 30})[0].is_alerting
 
 
@@ -130,31 +148,43 @@ def test_a_rise_of_the_last_hours_is_continued(hours: int) -> None:
 
 
 def status_after_a_week(
-    value_at: Callable[[float], float], limit: Limit, *, has_warning: bool = False
+    kind: ObjectiveKind, value_at: Callable[[float], float], limit: Limit, previous: InsightStatus = InsightStatus.OK
 ) -> InsightStatus:
     random = np.random.default_rng(1)
     values = [value_at(second / DAY) + random.normal(0, 0.2) for second in range(0, 7 * DAY, 300)]
     series = Series.regular(START, 300, values)
-    forecast = fit_long_range(series).forecast
-    return assess_long_range(forecast, limit, values[-1], series.end, has_warning=has_warning).status
+    descriptor = MetricDescriptor(name="a", label="a", kind=kind, unit="", bounds=(-math.inf, math.inf), objective="a")
+    baseline = baseline_with_limits(descriptor, series, (limit,))
+    model = fit_all([Subject(descriptor=descriptor, series=series, baseline=baseline, now=series.end)])["a"]
+    assert isinstance(model, MetricModel)
+
+    def latest(seconds: int) -> Series:
+        return series.between(series.end - seconds, series.end)
+
+    return assess(model, latest(6 * HOUR), ShortWindow(descriptor, latest, 300), series.end, previous).status
 
 
+@pytest.mark.parametrize("kind", [ObjectiveKind.SATURATION, ObjectiveKind.TRAFFIC])
 @pytest.mark.parametrize(
     ("days", "has_warning", "expected"), [(3, False, True), (8.5, False, False), (8.5, True, True), (12, True, False)]
 )
-def test_free_space_alerts_within_a_week_with_hysteresis(days: float, has_warning: bool, expected: bool) -> None:
-    status = status_after_a_week(
-        lambda day: 5 * (7 + days - day), Limit(0, "lower", "objective"), has_warning=has_warning
-    )
+def test_a_fall_alerts_within_a_week_with_hysteresis(
+    kind: ObjectiveKind, days: float, has_warning: bool, expected: bool
+) -> None:
+    previous = InsightStatus.APPROACHING if has_warning else InsightStatus.OK
+    status = status_after_a_week(kind, lambda day: 5 * (7 + days - day), Limit(0, "lower", "objective"), previous)
     assert status.is_warning is expected
 
 
+@pytest.mark.parametrize("kind", [ObjectiveKind.SATURATION, ObjectiveKind.LATENCY])
 @pytest.mark.parametrize(("growth", "expected"), [(0, InsightStatus.UNCERTAIN), (2, InsightStatus.APPROACHING)])
-def test_daily_peaks_beyond_the_limit_alert_in_advance_only_if_they_grow(growth: int, expected: InsightStatus) -> None:
+def test_daily_peaks_beyond_the_limit_alert_in_advance_only_if_they_grow(
+    kind: ObjectiveKind, growth: int, expected: InsightStatus
+) -> None:
     def value_at(day: float) -> float:
         return 50 - 20 * math.cos(math.tau * day) + growth * (day - 11)
 
-    assert status_after_a_week(value_at, Limit(68, "upper", "objective")) is expected
+    assert status_after_a_week(kind, value_at, Limit(68, "upper", "objective")) is expected
 
 
 def test_a_saved_warning_expires_after_the_time_that_it_is_about(warning: Insight, tmp_path: Path) -> None:

@@ -79,7 +79,9 @@ def test_a_resource_that_began_to_fill_today_is_announced_hours_ahead(sign: int,
     def filling(times: Floats) -> Floats:
         return line(50)(times) + sign * np.maximum(0, times + 7200) * 40 / (6 * 3600)
 
-    been_there_before = raised(filling, sign * 25, since=-2 * DAY, until=-2 * DAY + 7200)
+    been_there_before = filling
+    for day in (-2 * DAY, -DAY):
+        been_there_before = raised(been_there_before, sign * 25, since=day, until=day + 7200)
     tracker = tracking({"disk": filling, "load": been_there_before}, **limits)
     fit(tracker)
     assert states(tracker) == [InsightStatus.APPROACHING, InsightStatus.OK]
@@ -341,8 +343,33 @@ def test_the_warning_ends_soon_after_the_rise() -> None:
     assert not results(tracker)[0].insight.is_alerting
 
 
-def test_the_rise_of_a_fluctuating_load_is_not_continued_for_hours() -> None:
-    assert not disk_insight(lambda times: ramp(20, 4 * 3600)(times) + line(0, noise=1)(times), 4 * DAY).is_alerting
+@pytest.mark.parametrize("hours", [3, 6, 9])
+def test_the_daily_rise_of_a_load_is_not_continued(hours: int) -> None:
+    def load(times: Floats) -> Floats:
+        return line(55, noise=1)(times) - 35 * np.cos(2 * np.pi * (times + 3600 * hours) / DAY)
+
+    assert disk_insight(load, 4 * DAY).status is InsightStatus.OK
+
+
+@pytest.mark.parametrize(("every_days", "days_left"), [(2.3, 0.25), (0.37, 0.08)])
+def test_a_leak_that_ends_in_a_kill_is_announced(every_days: float, days_left: float) -> None:
+    def used(times: Floats) -> Floats:
+        return line(30, noise=0.2)(times) + 68 * ((times / DAY - days_left) / every_days % 1)
+
+    insight = disk_insight(used, 14 * DAY)
+    assert insight.is_alerting
+    assert insight.crossing.earliest < NOW + days_left * DAY < insight.crossing.latest
+
+
+@pytest.mark.parametrize("is_enlarged", [False, True])
+def test_a_volume_that_was_enlarged_or_rescued_once_is_announced(is_enlarged: bool) -> None:
+    def used(times: Floats) -> Floats:
+        size = line(88, 4, noise=0.02)(times)
+        return np.where(times < -7 * DAY, size / 0.62 if is_enlarged else size + 37, size)
+
+    insight = disk_insight(used, 14 * DAY)
+    assert insight.is_alerting
+    assert insight.seconds_to_limit(NOW) == pytest.approx(3 * DAY, rel=0.1)
 
 
 @pytest.mark.parametrize(

@@ -403,7 +403,7 @@ def test_anomalies_are_marked_for_an_alert_on_request(
     [
         (replace(FILLING, status=InsightStatus.BREACHED), 2, 0),
         (replace(FILLING, crossing=Crossing(NOW, None), due_at=NOW + 600), 2, 600),
-        (replace(FILLING, status=InsightStatus.UNCERTAIN, cleanup_level=0.04), 0, 3 * DAY),
+        (replace(FILLING, status=InsightStatus.UNCERTAIN), 0, 3 * DAY),
         (replace(FILLING, status=InsightStatus.OK, crossing=None), 0, math.inf),
         (replace(FILLING, status=InsightStatus.OK, crossing=None, limit=None), 0, None),
     ],

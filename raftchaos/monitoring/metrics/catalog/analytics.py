@@ -46,7 +46,8 @@ SERIES_METRICS: Final = (
         type="gauge",
         unit="that of the series",
         description="Present value of a series without injected faults, one point of its forecast with the 95 % "
-        "interval, and the limit that is most at risk",
+        "interval or, if a resource runs out, with the band of its 80 % range of times, and the limit that is most at "
+        "risk",
         labels={**_SERIES_LABELS, "statistic": INSIGHT_VALUES},
     ),
     Metric(
@@ -70,7 +71,7 @@ SERIES_METRICS: Final = (
         type="gauge",
         unit="0, 1 or 2",
         description="2 for a warning about the present or the next hour, 1 for one about a later time, and else 0, "
-        "as for a disk that is below the level of its earlier clean-ups",
+        "as for a disk that will be full in more than a week",
         labels=_SERIES_LABELS,
     ),
     Metric(
