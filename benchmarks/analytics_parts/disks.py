@@ -4,7 +4,8 @@ A disk is *due* if it will be full within five days, or never; an alert is then 
 *announced* if the insight has an expected crossing, and *held* if the range of that crossing contains the true time.
 Every second disk is given as its free bytes, with a lower limit.
 
-With --follow, each disk is judged again every four hours. A warning that ends although the disk is due is *withdrawn*.
+The part `real_disks` replays real ones. With --follow, each disk is judged again every four hours. A warning that ends
+although the disk is due is *withdrawn*.
 """
 
 from __future__ import annotations
@@ -58,6 +59,18 @@ class DiskGenerator:
             "never full: irregular clean-ups": lambda: self._cleaned(until=LENGTH),
         }
 
+    def kinds_with_drops(self) -> dict[str, Callable[[], Floats]]:
+        """Return a generator function for each kind of resource whose drops are kills, rescues or rotations."""
+        return {
+            "killed at 100 % every 9 hours": lambda: self._leaking(9, killed_at=FULL),
+            "killed at 100 % every 55 hours": lambda: self._leaking(55, killed_at=FULL),
+            "killed at 98 % every 9 hours": lambda: self._leaking(9, killed_at=98),
+            "killed at 98 % every 55 hours": lambda: self._leaking(55, killed_at=98),
+            "enlarged once at 97 %": lambda: self._rescued(is_enlarged=True),
+            "rescued once at 97 %": lambda: self._rescued(is_enlarged=False),
+            "never full: rotation at 80 %": lambda: self._cycling(self._random.uniform(5, 60), top=80),
+        }
+
     def from_traffic(self, traffic: Floats) -> Floats:
         """Return a disk that grows with real traffic of eleven days or more, of which three are in the future."""
         written = np.cumsum(traffic) / traffic.mean() * self._random.uniform(1, 4) / DAY
@@ -98,6 +111,26 @@ class DiskGenerator:
             used[cleaned_at:] += self._random.uniform(45, 70) - used[cleaned_at]
         return used
 
+    def _cycling(self, hours: float, top: float) -> Floats:
+        cycles = (np.arange(LENGTH) - PRESENT) / (hours * DAY / 24) + self._random.uniform(0.05, 0.95)
+        return np.asarray(30 + (top - 30) * (cycles % 1) + self._random.normal(0, 0.2, LENGTH))
+
+    def _leaking(self, hours: float, killed_at: float) -> Floats:
+        """Return a leak whose last moments are too brief to be read. It counts as full at its next kill."""
+        used = self._cycling(hours, killed_at)
+        used[PRESENT + np.argmax(np.diff(used[PRESENT:]) < -killed_at / 2)] = FULL
+        return used
+
+    def _rescued(self, *, is_enlarged: bool) -> Floats:
+        full_at = PRESENT + self._random.integers(DAY, DUE_WITHIN)
+        rescued_at = PRESENT - self._random.integers(3 * DAY, 10 * DAY)
+        used = FULL + self._random.uniform(2, 5) * (np.arange(LENGTH) - full_at) / DAY
+        if is_enlarged:
+            used[:rescued_at] *= 97 / used[rescued_at]
+        else:
+            used[:rescued_at] += 97 - used[rescued_at]
+        return np.asarray(used)
+
     def _flat(self) -> Floats:
         """Return a level that wanders a little, with a temporary file in one hour of ten."""
         hours = 24 * LENGTH // DAY
@@ -126,7 +159,8 @@ def main(arguments: Sequence[str]) -> None:
     options = parser.parse_args(arguments)
     random = np.random.default_rng(options.seed)
     generator = DiskGenerator(random)
-    disks = {kind: [generate() for _ in range(options.count)] for kind, generate in generator.kinds().items()}
+    kinds = generator.kinds() | generator.kinds_with_drops()
+    disks = {kind: [generate() for _ in range(options.count)] for kind, generate in kinds.items()}
     if options.data:
         traffic = [values for values in read_series(options.data, HISTORY_STEP) if np.median(values) > 0]
         disks["growth with real traffic"] = [generator.from_traffic(values) for values in 3 * traffic]
