@@ -114,7 +114,9 @@ class TrackedSeries(ABC):
 
     @property
     def trend_per_hour(self) -> float | None:
-        """The drift of the forecast, or None without a model."""
+        """The slope that leads to the expected time of a resource, or else the drift of the model, if there is one."""
+        if self.insight is not None and self.insight.projection is not None:
+            return 3600 * self.insight.projection.per_second
         return None if self.model is None else 3600 * self.model.long_range.drift_per_second
 
     # ---- Fits

@@ -59,7 +59,10 @@ class SeriesAnalysis(ApiObject, frozen=True, kw_only=True):
     components: LatestComponents | None = None
     """The decomposition of the newest reading."""
     trend_per_hour: float | None = None
-    """The slope of the trend. With three days of history, it is 0 unless it has improved the forecasts of the past."""
+    """The slope of the insight's projection, or else of the trend.
+
+    With three days of history, the latter is 0 unless it has improved the forecasts of the past.
+    """
     outlook: tuple[OutlookPoint, ...] = ()
     """The forecasts for an hour, a day and a week ahead, as far as the history supports them."""
     anomaly_severity: float = 0.0

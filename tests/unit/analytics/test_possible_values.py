@@ -38,7 +38,7 @@ def test_all_estimates_of_a_usage_lie_between_0_and_100_percent(usage: Floats) -
         *(level for change in trend.change_points for level in (change.before, change.after)),
         *(value for point in engine.forecast("cpu_percent").points for value in (point.low95, point.high95)),
         *(insight.usual, insight.current, insight.predicted, insight.low, insight.high),
-        engine.insight_tracker.latest_components(recording)["cpu_percent"].trend,
+        engine.insights.latest_components()["cpu_percent"].trend,
     ]
     assert 0 <= min(estimates) <= max(estimates) <= 100
     components = [decomposition.trend, decomposition.remainder, *(season.values for season in decomposition.seasons)]

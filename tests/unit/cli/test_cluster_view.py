@@ -98,7 +98,7 @@ async def test_the_next_limit_is_shown_but_only_a_warning_about_the_next_hour_ma
     )
 
 
-@pytest.mark.parametrize(("seconds_later", "time"), [(0, "in 10 min"), (300, "in 5 min")])
+@pytest.mark.parametrize(("seconds_later", "time"), [(0, "in 10 min"), (300, "in 5 min"), (900, "at any moment")])
 async def test_all_times_count_down_from_an_earlier_assessment(
     served: ServedPeers, ask: AsyncCliRunner, seconds_later: int, time: str
 ) -> None:

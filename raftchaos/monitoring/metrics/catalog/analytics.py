@@ -85,7 +85,8 @@ SERIES_METRICS: Final = (
         name="raftchaos_trend_slope",
         type="gauge",
         unit="that of the series, per hour",
-        description="Drift of the forecast of a series; 0 unless a drift has improved the forecasts of its past",
+        description="Slope that leads to the expected time at which a resource runs out, or else the drift of the "
+        "forecast, which is 0 unless it has improved the forecasts of the past",
         labels=_SERIES_LABELS,
     ),
     Metric(

@@ -7,6 +7,8 @@ const DEFAULT_HEIGHT_PX = 120;
 const TIME_AXIS_PX = 26;
 // This leaves room for a sign, four digits and a unit.
 const WIDE_VALUE_AXIS_PX = 72;
+// An axis has a margin above the highest value, which gets no label if no value can lie there.
+const MAX_VALUES = { "%": 100, ratio: 1 };
 const SECONDS_PER_DAY = 86_400;
 // In console.css, .track and the slider leave the same space on their right.
 const VALUE_AXIS_PX = 44;
@@ -165,7 +167,10 @@ function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitT
         space: 36,
         grid,
         values: (plot, ticks) =>
-          ticks.map((tick) => (fitToValues ? formatQuantity(tick, unit, formatTick) : formatNumber(tick))),
+          ticks.map((tick) => {
+            if (tick > MAX_VALUES[unit]) return "";
+            return fitToValues ? formatQuantity(tick, unit, formatTick) : formatNumber(tick);
+          }),
       },
     ],
     hooks: {

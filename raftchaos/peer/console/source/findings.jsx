@@ -71,7 +71,7 @@ const shortForecast = ({ projection, dueAt, predicted, low, high }) =>
 function formatRange(insight) {
   const [, low, high] = shortForecast(insight).map((value) => formatQuantity(value, insight.unit));
   if (insight.projection && !insight.crossing) return "–";
-  return `${low} to ${high} (${insight.projection ? 80 : 95} % sure)`;
+  return `${low} to ${high} (${insight.projection ? 80 : 95} % range)`;
 }
 
 const insightColumns = (labels, nowMs) => [
@@ -80,7 +80,7 @@ const insightColumns = (labels, nowMs) => [
   ["Time to the limit", (insight) => formatTimeToLimit(insight, nowMs)],
   ["Observed", ({ current, unit }) => formatQuantity(current, unit)],
   ["Forecast", (insight) => formatQuantity(shortForecast(insight)[0], insight.unit)],
-  ["Range", formatRange],
+  ["Interval", formatRange],
   ["Forecast time", ({ dueAt }) => <RelativeTime ms={dueAt * 1000} />],
   ["Limit", formatLimit],
 ];

@@ -72,7 +72,7 @@ export function ProjectionChart({ node, insight, height }) {
           ["Forecast", "p99", quantity(expected)],
           ...(projection.lowPerSecond === projection.highPerSecond
             ? []
-            : [["80 %", "band", low == null ? "" : `${quantity(low)} to ${quantity(high)}`]]),
+            : [["80 % range", "band", low == null ? "" : `${quantity(low)} to ${quantity(high)}`]]),
           [projection.level === limit.value ? "Limit" : "Full", "errors", quantity(projection.level)],
         ]}
       />
