@@ -18,7 +18,8 @@ from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.real_servers import running_server
 
 _EXPORTERS = ("blackbox", "mysqld", "node", "postgres", "redis")
-_TIMEOUT_SECONDS = 120
+_TIMEOUT_SECONDS = 240
+"""The kubelet measures a volume only every one to two minutes."""
 
 
 def exporter_program(name: str) -> Path:

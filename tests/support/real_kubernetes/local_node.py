@@ -131,6 +131,10 @@ class LocalNode:
         socket_path = f"/proc/{self._init().pid}/root{_CONTAINERD_SOCKET}"
         return ["ctr", f"--address={socket_path}", "--namespace=k8s.io", "images", "import"]
 
+    def run(self, *command: str) -> None:
+        """Run a command that sees the node's mounts."""
+        subprocess.run(["nsenter", f"--target={self._init().pid}", "--mount", *command], check=True, timeout=60)
+
     def kill_api_server(self) -> None:
         """Send SIGKILL to the API server. The node's init process starts it again."""
         (api_server,) = (child for child in self._init().children() if child.name() == "kube-apiserver")

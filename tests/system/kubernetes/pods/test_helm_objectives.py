@@ -125,6 +125,7 @@ def test_an_objective_gets_a_forecast_and_follows_the_values(
 
         def start_prometheus() -> None:
             series = {'disk_used_percent{mount="/data"}': lambda at: 90 - 4 * (full_at - at) / DAY}
+            series |= {"redis_connected_clients": lambda _: 10, "redis_config_maxclients": lambda _: 100}
             prometheus = stack.enter_context(PrometheusServer(tmp_path, series))
             stack.enter_context(gateway(tmp_path, prometheus.port))
 
@@ -132,8 +133,13 @@ def test_an_objective_gets_a_forecast_and_follows_the_values(
         insight = wait_until(lambda: announced_insight(pods, "disks"), 300, "the full disk is announced", POLL_SECONDS)
         assert "in 3 days" in insight["outlook"]
 
-        upgrade(pods, objectives=[{**disks, "below": 95}], **access)
+        discover = {key: disks[key] for key in ("prometheus", "headers", "caFile")}
+        discover["catalog"] = {"limits": {"redis-clients": 0.8}}
+        upgrade(pods, objectives=[{**disks, "below": 95}], discover=discover, **access)
         wait_until(
-            lambda: limits(pods) == {"disks": 95}, SYNC_SECONDS, "one is changed and the other removed", POLL_SECONDS
+            lambda: limits(pods) == {"disks": 95, "redis-clients": 0.8},
+            SYNC_SECONDS,
+            "one is changed, one removed, and one discovered",
+            POLL_SECONDS,
         )
     wait_until(lambda: limits(pods) == {}, SYNC_SECONDS, "the last objective is removed", POLL_SECONDS)
