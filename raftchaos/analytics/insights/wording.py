@@ -65,7 +65,17 @@ def with_wording(insight: Insight) -> Insight:
     )
 
 
+def _countdown_outlook(insight: Insight) -> str:
+    if insight.status is InsightStatus.BREACHED:
+        return f"{insight.label} has expired"
+    if insight.crossing is None:
+        return f"{insight.label} expires in {insight.current:,.0f} days"
+    return f"{insight.label} expires {time_with_range(insight.crossing, insight.made_at)}"
+
+
 def _outlook(insight: Insight) -> str:
+    if insight.is_countdown:
+        return _countdown_outlook(insight)
     if _is_running_out(insight):
         name = mountpoint_of(insight.metric) or f"the {insight.resource}"
         return f"{name} will {_exhaustion(insight)} {_distant_time(insight)}"
@@ -117,6 +127,10 @@ def _details(insight: Insight) -> Iterator[str]:
     def quantity(value: float) -> str:
         return format_quantity(value, insight.unit)
 
+    if insight.is_countdown:
+        if insight.status is not InsightStatus.OK:
+            yield "Renew it, or check that its automatic renewal works."
+        return
     is_distant = _distant_time(insight) is not None
     if is_distant:
         if _is_running_out(insight):

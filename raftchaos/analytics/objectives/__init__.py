@@ -5,6 +5,7 @@ other. Nothing here is saved, because Prometheus keeps the history.
 
 - `readings` stores the readings of a series at two resolutions, and removes the periods of faults.
 - `objective_series` gives one series its readings, limits and anomalies.
+- `countdown` is the variant for the days until a date, which needs no model.
 - `assigned` holds all objectives, and retires the series that have ended.
 - `queries` answers a user's request for the values, trend, decomposition or forecast of a series.
 """

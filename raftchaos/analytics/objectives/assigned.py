@@ -13,6 +13,7 @@ from raftchaos.analytics.analyst.protocol import HISTORY_STEP, ObjectiveReadings
 from raftchaos.analytics.insights.assessment import worst_first
 from raftchaos.analytics.insights.tracker import InsightTracker
 from raftchaos.analytics.lifetimes import Lifetime
+from raftchaos.analytics.objectives.countdown import CountdownSeries
 from raftchaos.analytics.objectives.objective_series import ObjectiveSeries, QueryState
 from raftchaos.analytics.objectives.readings import FaultPeriods, Readings
 from raftchaos.analytics.recording.faults import KnownFault
@@ -50,7 +51,7 @@ class TrackedObjective:
         """Keep the readings for an objective with the same source, and discard what depends on its kind and limits."""
         self.query.objective = objective
         renewed = {
-            series: ObjectiveSeries(series.metric, self.query, series.readings) for series in self._series.values()
+            series: self._new_series(series.metric, series.readings) for series in self._series.values()
         }
         self._series = {labels: renewed[series] for labels, series in self._series.items()}
         self.active_series = [renewed[series] for series in self.active_series]
@@ -63,7 +64,7 @@ class TrackedObjective:
             readings = self._series[key].readings if key in self._series else Readings()
             readings.add(message.start, message.step, values)
             if key not in self._series and math.isfinite(readings.newest_at):
-                self._series[key] = ObjectiveSeries(self._name(packed.labels), self.query, readings)
+                self._series[key] = self._new_series(self._name(packed.labels), readings)
             self.query.queried_at = max(self.query.queried_at, message.start + message.step * (len(values) - 1))
         if message.completes_history:
             self.query.history_count += 1
@@ -102,6 +103,10 @@ class TrackedObjective:
             if seconds < RETIREMENT_SECONDS and (series not in explained or series.was_last_at_risk())
         ]
         self.query.ended_series = (*self._ended_in_history, *(series.readings.lifetime for series in ended))
+
+    def _new_series(self, metric: str, readings: Readings) -> ObjectiveSeries:
+        series_type = CountdownSeries if self.query.objective.is_countdown else ObjectiveSeries
+        return series_type(metric, self.query, readings)
 
     def _name(self, labels: Mapping[str, str]) -> str:
         """Return the name of a new series. The label `__name__` is left out unless nothing else tells it apart."""

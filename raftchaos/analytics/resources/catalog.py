@@ -22,7 +22,7 @@ _BUILT_IN_FILE: Final = Path(__file__).with_name("catalog.yaml")
 _DEFAULT_SHARE: Final = 0.9
 """The limit of a usage. An exporter often fails together with its server, so a warning at 100% would come too late."""
 _DEFAULT_DAYS: Final = 7.0
-"""The limit of the days until a date. Certificates that are renewed automatically are renewed much earlier."""
+"""The days of warning before a date. Certificates that are renewed automatically are renewed much earlier."""
 _MAX_ENTRIES: Final = 100
 
 LabelName = Annotated[

@@ -435,6 +435,8 @@ class Insight(ApiObject, frozen=True):
     """The resource of the node's host whose usage the metric is, if any."""
     objective: str | None = None
     """The objective whose query returns the metric. A metric that the node records itself has none."""
+    is_countdown: bool = False
+    """Whether the metric is the number of days until a date. Its limit is then 0, and its crossing is that date."""
     is_sudden: bool = False
     """Whether the metric has just crossed its limit, in either direction, or is beyond it and has no model.
 

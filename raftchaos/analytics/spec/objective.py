@@ -69,7 +69,8 @@ class Objective(Record, frozen=True, kw_only=True, omit_defaults=True):
     is_countdown: bool = False
     """Whether each series is the number of days until a date, such as the expiry of a certificate.
 
-    Such a series falls by one each day, so it needs neither a history nor a forecast. Its only limit is `above`.
+    Such a series falls by one each day, so it needs neither a history nor a forecast. Its only limit is `above`,
+    the number of days at which its warning begins.
     """
 
     @property
