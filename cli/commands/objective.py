@@ -105,18 +105,19 @@ def discover(
         if saves or secret_headers or ca_file:
             raise
         discovery = _discover_without_peer(server, catalog, name_prefix)
-    if saves:
-        # Forgetting `--catalog` must not end the warnings about its resources.
-        objectives = [*discovery.objectives(), *discovery.without_entry]
-        saved = call_peer(peers, lambda client: client.save_objectives(objectives, group=group))
-        show(
-            output, {"discovery": discovery, "saved": saved}, *describe_discovery(discovery), *_describe_changes(saved)
-        )
-    else:
-        next_step = (
-            ["Nothing was saved. Add --apply to have the peers forecast these."] if discovery.objectives() else []
-        )
-        show(output, {"discovery": discovery}, *describe_discovery(discovery), *next_step)
+    parts = describe_discovery(discovery)
+    if not saves:
+        if discovery.objectives():
+            parts.append("Nothing was saved. Add --apply to have the peers forecast these.")
+        show(output, {"discovery": discovery}, *parts)
+        return
+    # Forgetting `--catalog` must not end the warnings about its resources.
+    objectives = [*discovery.objectives(), *discovery.without_entry]
+    saved = call_peer(peers, lambda client: client.save_objectives(objectives, group=group))
+    parts += _describe_changes(saved)
+    if saved.added:
+        parts.append("Within a few minutes, `raftchaos status` lists what will run out next.")
+    show(output, {"discovery": discovery, "saved": saved}, *parts)
 
 
 @command.command("add")

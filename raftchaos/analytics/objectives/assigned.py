@@ -50,9 +50,7 @@ class TrackedObjective:
     def redefine(self, objective: Objective) -> None:
         """Keep the readings for an objective with the same source, and discard what depends on its kind and limits."""
         self.query.objective = objective
-        renewed = {
-            series: self._new_series(series.metric, series.readings) for series in self._series.values()
-        }
+        renewed = {series: self._new_series(series.metric, series.readings) for series in self._series.values()}
         self._series = {labels: renewed[series] for labels, series in self._series.items()}
         self.active_series = [renewed[series] for series in self.active_series]
 
