@@ -8,9 +8,10 @@ to this node with the runs that are in progress here, and injects or reverts fau
 - On every node: `agent` executes the loop, `reconcile` makes the loop's decisions, and `run_status` tracks and reports
   runs. `start_throttle` avoids asking to start a run when the cluster would refuse. `registration` adds the node to the
   cluster's node registry, `lease_renewer` renews the lease, and `halts` handles emergency stops. `sample_reporter`
-  sends the results of health checks to the leader, and `call_timing` adds when requests and calls took place. `hooks`
-  performs the HTTP requests and commands that a task triggers. `proxy_config` and `proxy_manager` maintain the node's
-  proxies, and `temporary_proxies` those of programs whose connections are captured.
+  sends the results of health checks to the leader, and `call_timing` adds when requests and calls took place.
+  `service_baselines` passes the records from before a task's faults on to the next task. `hooks` performs the HTTP
+  requests and commands that a task triggers. `proxy_config` and `proxy_manager` maintain the node's proxies, and
+  `temporary_proxies` those of programs whose connections are captured.
 - On the leader only: `leader` grants leases and advances the tasks, for which `term_planner` computes in threads.
   `scheduler` starts scheduled tasks, and `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
   `autopilot` replaces voters and removes failed nodes, after `member_polls` has asked the members how they are.

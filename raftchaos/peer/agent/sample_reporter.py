@@ -48,6 +48,7 @@ from raftchaos.faults.observation.instances import Observation
 from raftchaos.faults.selection.model import Selection
 from raftchaos.peer.agent.call_timing import CallTimingSampler
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.service_baselines import ServiceBaselines, WatchingProbe
 from raftchaos.peer.agent.wakeups import wait_for_event
 from raftchaos.probes.catalog import health, service, traffic
 from raftchaos.probes.results.metric_timing import MetricReading
@@ -207,6 +208,8 @@ class SampleReporter:
         self._last_inputs: tuple[object, object] = None, None  # The tasks and nodes at the last refresh.
         self._tasks: dict[str, Task] = {}  # Excludes tasks that await approval, which may take days.
         self._probe_sources: dict[str, tuple[str, ProbeSource]] = {}
+        self._service_probes: dict[str, WatchingProbe] = {}
+        self._service_baselines = ServiceBaselines()
         self._traffic_probes: dict[tuple[str, int], TrafficProbe] = {}
         self._health_thresholds: dict[tuple[str, int], float] = {}
         self._last_health_reading_number = 0
@@ -334,13 +337,17 @@ class SampleReporter:
 
     def on_observation(self, key: str, result: ServiceActivity | ServiceNotObservable) -> None:
         """Record the second that has just ended for an instance that a `service` probe watches."""
-        if key not in self._probe_sources:
+        if key not in self._service_probes:
             return
-        if isinstance(result, ServiceActivity):
-            sample = ProbeSample(self._now_ms(), ((0, 0),), service_activity=result)
-        else:
-            sample = ProbeSample(self._now_ms(), ((0, 0),), result)
-        self._add(*self._probe_sources[key], sample)
+        now_ms = self._now_ms()
+        if isinstance(result, ServiceNotObservable):
+            self._add(*self._probe_sources[key], ProbeSample(now_ms, ((0, 0),), result))
+            return
+        records = (*self._service_baselines.add(self._service_probes[key], result, now_ms), result)
+        # Earlier records get the seconds just before this one, since a gap would look like a pause in the work.
+        for age_seconds, record in zip(reversed(range(len(records))), records, strict=True):
+            sample = ProbeSample(now_ms - 1000 * age_seconds, ((0, 0),), service_activity=record)
+            self._add(*self._probe_sources[key], sample)
 
     def on_probe_request(self, key: str, period: RequestPeriod) -> None:
         """Record when a check of a probe was in progress, on the boot clock."""
@@ -384,13 +391,13 @@ class SampleReporter:
             return
         self._last_inputs = state.tasks, state.nodes
         probes: dict[str, ResolvedProbe] = {}
-        observations: dict[str, Observation] = {}
         loads: dict[str, ResolvedLoad] = {}
         write_audits: dict[str, WriteAuditRequest] = {}
         previous_traffic_probes = self._traffic_probes
         self._traffic_probes = {}
         self._health_thresholds = {}
         self._probe_sources = {}
+        self._service_probes = {}
         self._tasks = {
             task_id: task for task_id, task in state.tasks.items() if task.status is not TaskStatus.AWAITING_APPROVAL
         }
@@ -406,8 +413,9 @@ class SampleReporter:
                 elif probe.type == health.PROBE.type:
                     self._health_thresholds[task_id, index] = from_plain(probe.expect, health.HealthExpected).above
                 elif probe.type == service.PROBE.type:
-                    observations[f"{task_id}/{index}"] = _observation_of(probe, task)
-                    self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
+                    key = f"{task_id}/{index}"
+                    self._service_probes[key] = WatchingProbe(key, _observation_of(probe, task), task.started_ms > 0)
+                    self._probe_sources[key] = task_id, ProbeSource(index)
                 else:
                     probes[f"{task_id}/{index}"] = probe
                     self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
@@ -431,7 +439,8 @@ class SampleReporter:
         self._extend(self._call_timing_sampler.update_tasks(self._tasks))
         self._set_baselines(*_baselines_by_key(self._tasks.values()))
         self._set_probes(probes)
-        self._set_observations(observations)
+        self._service_baselines.set_running_probes(self._service_probes, self._now_ms())
+        self._set_observations({key: probe.observation for key, probe in self._service_probes.items()})
         self._set_write_audits(write_audits)
         self._set_loads(loads)
         if not self._tasks:

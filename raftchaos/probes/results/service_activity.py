@@ -25,6 +25,8 @@ MAX_PROCESS_EVENTS: Final = 16
 
 HANDSHAKE_MS: Final = 1000
 """For how long after a connection was opened its messages may be a handshake or a login, rather than work."""
+MAX_BASELINE_SECONDS: Final = 50
+"""The most records from before the first fault with which an instance is compared."""
 LASTING_PROCESS_MS: Final = 3000
 """The age from which a process counts as a part of the service, rather than as a command that the service runs."""
 
@@ -157,3 +159,5 @@ class ServiceActivity(Record, frozen=True, array_like=True, gc=False):
     """What tells this instance from others that the same node observes. A replacement keeps the value."""
     background_calls: Count = 0
     """The messages to the dependency, and the attempts to connect to it, while no HTTP request was unanswered."""
+    is_from_earlier_task: bool = False
+    """Whether this record is from the baseline of the preceding task. Its sample then has a made-up time."""

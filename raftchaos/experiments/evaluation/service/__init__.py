@@ -2,6 +2,7 @@
 
 - `judge` has the one pure function that gives the judgment. Start reading there.
 - `records` defines its inputs, and the results of the three parts.
+- `baseline` decides how long the service is watched before the first fault.
 - `answers`, `processes` and `work` each hold the rules for one kind of evidence.
 - `series` collects the records of a task, and passes the judgment to the evaluator.
 """

@@ -24,6 +24,7 @@ from msgspec import structs
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.text import clip
 from raftchaos.experiments.evaluation.service import answers, processes, work
+from raftchaos.experiments.evaluation.service.baseline import Baseline, learn_baseline, object_to_baseline
 from raftchaos.experiments.evaluation.service.records import (
     SECOND_MS,
     Evidence,
@@ -38,17 +39,6 @@ from raftchaos.experiments.evaluation.service.records import (
 from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceCause, ServiceFinding, ServiceResult
 from raftchaos.probes.results.service_activity import LinkRole
 
-MAX_BASELINE_SECONDS: Final = 50
-_MIN_BASELINE_SECONDS: Final = 8
-_BRIEF_FAULT_BASELINE_SECONDS: Final = 25
-"""With this baseline, a fault of up to 4 s is short enough for a connected but silent consumer to be blamed."""
-_SMALL_MESSAGES_BASELINE_SECONDS: Final = 30
-"""The time in which rare jobs may show up among steady messages that could be heartbeats. It is longer if none do."""
-_SILENT_BASELINE_SECONDS: Final = 90
-"""How long to wait for the first messages of a service that is connected, since its producer may be pausing."""
-_UNHEALTHY_BASELINE_SECONDS: Final = 20
-"""The time that a service which does not work gets before the task gives up. It may just be starting."""
-_BASELINE_REQUESTS: Final = 8
 _MIN_RECOVERY_MS: Final = 3000
 """The time after a fault in which even a service without traffic may still exit."""
 GRACE_MS: Final = 3000
@@ -92,14 +82,6 @@ class Judgment(NamedTuple):
     failed_at_ms: int = 0
 
 
-class _Baseline(NamedTuple):
-    seconds: Sequence[Second]
-    routes: answers.Baselines
-    calling_routes: set[str]
-    processes: processes.ProcessBaseline
-    work: work.WorkBaseline
-
-
 def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations) -> Judgment:
     """Return what has happened to an instance of a service so far.
 
@@ -111,22 +93,25 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     # The log learns of a fault's start with a delay, so the second before it may already show its effects. Until there
     # is a fault, the baseline is what it would be if one began now.
     first_fault_ms = faults[0].start_ms if faults else max((second.end_ms for second in seconds[-1:]), default=0)
-    baseline_seconds = between(seconds, 0, first_fault_ms - SECOND_MS // 2)[-MAX_BASELINE_SECONDS:]
-    if not baseline_seconds:
+    seconds_before = between(seconds, 0, first_fault_ms - SECOND_MS // 2)
+    own_seconds_before = [second for second in seconds_before if not second.activity.is_from_earlier_task]
+    if not own_seconds_before:
         finding = _finding(
             Evidence(ServiceCause.NOT_OBSERVED if faults else ServiceCause.STILL_OBSERVING), expectations
         )
         return Judgment(finding, finding)
-    baseline = _learn(baseline_seconds, first_fault_ms, expectations)
+    baseline = _choose_baseline(own_seconds_before, seconds_before, first_fault_ms, expectations)
     if not faults:
-        reason_to_wait = _object_to_baseline(baseline, len(seconds) - 1, expectations)
+        reason_to_wait = object_to_baseline(baseline)
+        if _differs_from_earlier_task(seconds, baseline, expectations):
+            reason_to_wait = Evidence(ServiceCause.STILL_OBSERVING)
         finding = _finding(reason_to_wait or Evidence(ServiceCause.STILL_OBSERVING), expectations)
         return Judgment(finding, finding if reason_to_wait else None)
 
     steps = [fault for fault in faults if fault.kind is not PeriodKind.SWITCH]
     restarts = processes.count_restarts(between(seconds, first_fault_ms - SECOND_MS))
     has_unchecked_work = baseline.work.has_work and any(
-        second.activity.background_calls or not baseline.calling_routes for second in baseline_seconds
+        second.activity.background_calls or not baseline.calling_routes for second in baseline.seconds
     )
 
     def to_finding(evidence: Evidence, step: str | None, *, is_failure: bool = False) -> ServiceFinding:
@@ -187,49 +172,36 @@ def _clipped(name: str | None) -> str | None:
 # ---- The baseline
 
 
-def _learn(seconds: Sequence[Second], first_fault_ms: int, expectations: Expectations) -> _Baseline:
-    calling_routes = answers.find_calling_routes(seconds)
-    return _Baseline(
-        seconds=seconds,
-        routes=answers.learn_routes(seconds),
-        calling_routes=calling_routes,
-        processes=processes.learn_processes(seconds),
-        work=work.learn_work(seconds, first_fault_ms, expectations, serves_requests=bool(calling_routes)),
-    )
+def _choose_baseline(
+    own_seconds: Sequence[Second], all_seconds: Sequence[Second], first_fault_ms: int, expectations: Expectations
+) -> Baseline:
+    """Return the task's own baseline or, until that is complete, that of the task before it with the new records."""
+    own_baseline = learn_baseline(own_seconds, first_fault_ms, expectations)
+    objection = object_to_baseline(own_baseline)
+    if objection is None or objection.cause is not ServiceCause.STILL_OBSERVING or len(own_seconds) == len(all_seconds):
+        return own_baseline
+    return learn_baseline(all_seconds, first_fault_ms, expectations)
 
 
-def _object_to_baseline(baseline: _Baseline, observed_seconds: int, expectations: Expectations) -> Evidence | None:
-    """Return why the first fault must wait, or None as soon as there is enough to compare the service with."""
-    latest_seconds = baseline.seconds[-_MIN_BASELINE_SECONDS:]
-    problem = answers.find_failing_baseline(latest_seconds)
-    if not any(second.activity.processes or second.activity.ended for second in latest_seconds):
-        problem = Evidence(ServiceCause.NOT_RUNNING)
-    if problem and len(baseline.seconds) >= _UNHEALTHY_BASELINE_SECONDS:
-        return problem
+def _differs_from_earlier_task(seconds: Sequence[Second], baseline: Baseline, expectations: Expectations) -> bool:
+    """Return whether a baseline rests on an earlier task's records, and the service has not yet behaved as in those.
 
-    calling_requests = sum(baseline.routes[route].with_calls for route in baseline.calling_routes)
-    if expectations.has_brief_fault and baseline.work.only_listens:
-        needed_seconds = MAX_BASELINE_SECONDS  # Its time to subscribe again adds to that of the fault.
-    elif calling_requests >= _BASELINE_REQUESTS or baseline.work.has_steady_work:
-        needed_seconds = _BRIEF_FAULT_BASELINE_SECONDS if expectations.has_brief_fault else _MIN_BASELINE_SECONDS
-    elif baseline.work.has_work and any(kind.is_steady for kind in baseline.work.faulted_kinds):
-        needed_seconds = _SMALL_MESSAGES_BASELINE_SECONDS
-    elif baseline.work.connections and not (baseline.work.faulted_kinds or baseline.routes):
-        needed_seconds = _SILENT_BASELINE_SECONDS
-    else:
-        needed_seconds = MAX_BASELINE_SECONDS
-    # Work that has just paused would not be expected after the fault. If the pause lasts, the work becomes irregular.
-    running_kinds = work.running_kinds(baseline.seconds, baseline.work, baseline.seconds[-1].end_ms)
-    has_paused = bool(baseline.work.faulted_kinds) and set(baseline.work.faulted_kinds).isdisjoint(running_kinds)
-    must_wait = problem or has_paused or observed_seconds < needed_seconds
-    return Evidence(ServiceCause.STILL_OBSERVING) if must_wait else None
+    The pause between the two tasks is judged like a fault from which the service has to recover.
+    """
+    if not baseline.seconds[0].activity.is_from_earlier_task:
+        return False
+    earlier_seconds = [second for second in seconds if second.activity.is_from_earlier_task]
+    pause_ms = earlier_seconds[-1].end_ms
+    earlier = learn_baseline(earlier_seconds, pause_ms, expectations)
+    recovery = _judge_recovery(seconds, earlier, FaultPeriod(None, pause_ms, pause_ms, PeriodKind.SWITCH), expectations)
+    return recovery.objection is not None or seconds[-1].activity.lasting_processes != earlier.processes.lasting
 
 
 # ---- The recovery
 
 
 def _judge_recovery(
-    seconds: Sequence[Second], baseline: _Baseline, fault: FaultPeriod, expectations: Expectations
+    seconds: Sequence[Second], baseline: Baseline, fault: FaultPeriod, expectations: Expectations
 ) -> Recovery:
     """Return whether the service is well after a fault or, if the records end before that fault does, under it."""
     now_ms = seconds[-1].end_ms
@@ -278,7 +250,7 @@ def _has_met_fault(seconds: Sequence[Second], expectations: Expectations) -> boo
 
 def _find_missed_limit(
     seconds: Sequence[Second],
-    baseline: _Baseline,
+    baseline: Baseline,
     faults: Sequence[FaultPeriod],
     expectations: Expectations,
     recovery: Recovery,
@@ -305,7 +277,7 @@ def _find_missed_limit(
 
 
 def _proof_at(
-    at_ms: int, seconds: Sequence[Second], baseline: _Baseline, fault: FaultPeriod, expectations: Expectations
+    at_ms: int, seconds: Sequence[Second], baseline: Baseline, fault: FaultPeriod, expectations: Expectations
 ) -> Evidence | None:
     objection = _judge_recovery(between(seconds, 0, at_ms), baseline, fault, expectations).objection
     return objection if objection and objection.cause in _PROOFS_OF_NO_RECOVERY else None
@@ -326,7 +298,7 @@ def _step_at(steps: Sequence[FaultPeriod], at_ms: int) -> str | None:
 
 
 def _find_failure(
-    exposed: Sequence[Second], steps: Sequence[FaultPeriod], baseline: _Baseline, expectations: Expectations
+    exposed: Sequence[Second], steps: Sequence[FaultPeriod], baseline: Baseline, expectations: Expectations
 ) -> Evidence | None:
     """Return a failure that needs no time limit: a crash that cut off clients, a hang, or a forbidden outage."""
     crash = processes.find_exit(exposed, baseline.processes)
@@ -351,7 +323,7 @@ def _describe_exposure(
     seconds: Sequence[Second],
     exposed: Sequence[Second],
     steps: Sequence[FaultPeriod],
-    baseline: _Baseline,
+    baseline: Baseline,
     expectations: Expectations,
 ) -> Evidence:
     """Return the strongest claim that the records support about a service that has recovered without a failure."""
@@ -390,7 +362,7 @@ def _describe_exposure(
 
 
 def _requests_that_met_faults(
-    exposed: Sequence[Second], steps: Sequence[FaultPeriod], baseline: _Baseline, expectations: Expectations
+    exposed: Sequence[Second], steps: Sequence[FaultPeriod], baseline: Baseline, expectations: Expectations
 ) -> Counter[str]:
     """Count by route the requests that called the dependency under a fault. It is empty if a step met none."""
     calling_routes = baseline.calling_routes | answers.find_calling_routes([*baseline.seconds, *exposed])

@@ -72,8 +72,6 @@ class Expectations(NamedTuple):
     """The time that the service gets under the latest fault with `until: recovered`."""
     tolerated_outage_ms: int | None = None
     """For how long answers may be bad under the faults, or None if they need not stay good."""
-    has_brief_fault: bool = False
-    """Whether the first fault is so short that a longer baseline lets a silent subscriber be blamed."""
     keeps_received_sizes: bool = True
     """False if a redirect leads the calls through a proxy, which may join or split the dependency's messages."""
     keeps_sent_sizes: bool = True

@@ -10,7 +10,7 @@ from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
 from raftchaos.experiments.evaluation.samples import ProbeSample
-from raftchaos.experiments.evaluation.service.judge import MAX_BASELINE_SECONDS, Judgment, judge_service
+from raftchaos.experiments.evaluation.service.judge import Judgment, judge_service
 from raftchaos.experiments.evaluation.service.records import Expectations, FaultPeriod, PeriodKind, Second, between
 from raftchaos.experiments.evaluation.slo import SloStatus
 from raftchaos.experiments.evaluation.until_recovered import time_limit_ms
@@ -28,6 +28,7 @@ from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.probes.results.probe_failures import ProbeFailure, ServiceNotObservable
+from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 
 _MAX_INSTANCES: Final = 64
@@ -35,7 +36,6 @@ _MAX_SECONDS: Final = 3600
 """The most records of one instance. Beyond that, the oldest after the baseline are dropped."""
 _SECONDS_PER_JUDGMENT: Final = 300
 """The work of a judgment grows with the records, so it waits for one more new record per this many old ones."""
-_BRIEF_STEP_SECONDS: Final = 4
 _REPORT_TIMEOUT_SECONDS: Final = limits.NODE_FAILURE_TIMEOUT + 15
 """How long a node may send nothing. Its observer has to start and to find the service."""
 _RESULTS_BY_SEVERITY: Final = (
@@ -91,6 +91,8 @@ class ServiceSeries(ProbeSeries):
             return
         instance.seconds.append(Second(sample.at_ms, activity))
         instance.new_seconds += 1
+        if activity.is_from_earlier_task:
+            return
         for route in activity.routes:
             self.total += route.ended
             self.bad += route.ended - route.good
@@ -204,7 +206,6 @@ class ServiceSeries(ProbeSeries):
             dependency=self.probe.watched_dependency,
             recovery_ms=int(1000 * orchestration.recovery_timeout_seconds),
             tolerated_outage_ms=1000 * self.probe.max_outage_seconds if ProbePhase.CHAOS in self.probe.during else None,
-            has_brief_fault=_is_brief(orchestration.steps[0]),
             keeps_received_sizes=not orchestration.redirects,
             keeps_sent_sizes=not (orchestration.redirects and Consent.DISABLE_TLS in orchestration.consents),
         )
@@ -214,10 +215,6 @@ class ServiceSeries(ProbeSeries):
             limit_ms = time_limit_ms(task, orchestration.step_of(last_run.id), self.keep_alive_ms(last_run.active_ms))
             expectations = expectations._replace(until_recovered_ms=limit_ms)
         return _fault_periods(task, runs), expectations
-
-
-def _is_brief(step: ResolvedStep) -> bool:
-    return not step.runs_full_duration or step.duration_seconds <= _BRIEF_STEP_SECONDS
 
 
 def _fault_periods(task: Task, runs: Sequence[Run]) -> list[FaultPeriod]:

@@ -309,26 +309,62 @@ def test_a_gap_in_the_records_rules_out_a_survival() -> None:
 
 
 @pytest.mark.parametrize(
-    ("service", "has_brief_fault", "needed_seconds"),
+    ("service", "needed_seconds"),
     [
-        (SHOP, False, 8),
-        (LATE, False, 8),
-        (WORKER, False, 8),
-        (WORKER, True, 25),
-        (SUBSCRIBER, False, 8),
-        (SUBSCRIBER, True, 50),
-        (switch(SUBSCRIBER, 43, CONNECTED), True, 57),
-        (every(12, TWO_THREADS, HEARTBEATS), False, 30),
-        (HEARTBEATS, False, 50),
-        (CACHED, False, 50),
-        (CONNECTED, False, 90),
-        (switch(CONNECTED, 60, SUBSCRIBER), False, 64),
+        (SHOP, 25),
+        (LATE, 25),
+        (WORKER, 25),
+        (SUBSCRIBER, 50),
+        (switch(SUBSCRIBER, 43, CONNECTED), 57),
+        (every(12, TWO_THREADS, HEARTBEATS), 50),
+        (HEARTBEATS, 50),
+        (CACHED, 50),
+        (CONNECTED, 90),
+        (switch(CONNECTED, 60, SUBSCRIBER), 64),
     ],
 )
-def test_the_baseline_ends_when_its_evidence_is_in(service: Phase, has_brief_fault: bool, needed_seconds: int) -> None:
-    expectations = Expectations("shop", "redis", has_brief_fault=has_brief_fault)
+def test_the_baseline_ends_when_its_evidence_is_in(service: Phase, needed_seconds: int) -> None:
+    expectations = Expectations("shop", "redis")
     assert judge_service(records((service, needed_seconds)), [], expectations).objection is not None
     assert judge_service(records((service, needed_seconds + 1)), [], expectations).objection is None
+
+
+def from_earlier_task(record: ServiceActivity) -> ServiceActivity:
+    return msgspec.structs.replace(record, is_from_earlier_task=True)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "now", "needed_seconds"),
+    [
+        (SHOP, SHOP, 3),
+        (WORKER, WORKER, 3),
+        (SUBSCRIBER, SUBSCRIBER, 3),
+        (TWO_THREADS, HEARTBEATS, 50),
+        (SHOP, CACHED, 50),
+        (POOL, SMALLER_POOL, 25),
+    ],
+)
+def test_the_baseline_of_the_preceding_task_saves_time_only_if_the_service_is_unchanged(
+    earlier: ServiceActivity, now: ServiceActivity, needed_seconds: int
+) -> None:
+    def is_complete(own_seconds: int) -> bool:
+        seconds = records((from_earlier_task(earlier), 50), (now, own_seconds))
+        return judge_service(seconds, [], Expectations("shop", "redis")).objection is None
+
+    assert next(own_seconds for own_seconds in range(100) if is_complete(own_seconds + 1)) == needed_seconds
+
+
+def test_the_baseline_of_the_preceding_task_hides_no_broken_service() -> None:
+    seconds = records((from_earlier_task(SHOP), 50), (FAILING_SHOP, 21))
+    objection = judge_service(seconds, [], Expectations("shop", "redis")).objection
+    assert objection is not None
+    assert objection.cause is Cause.FAILING_BEFORE
+
+
+def test_the_baseline_of_the_preceding_task_shows_that_work_has_stopped() -> None:
+    before = switch(from_earlier_task(TWO_THREADS), 50, TWO_THREADS)
+    only_heartbeats = activity(link((6,), (7,), open_connections=2))
+    assert judge(Sample(before, RECONNECTING, only_heartbeats, before_seconds=55)).finding.cause is Cause.WORK_STOPPED
 
 
 @pytest.mark.parametrize(("service", "cause"), [(DEAD, Cause.NOT_RUNNING), (FAILING_SHOP, Cause.FAILING_BEFORE)])

@@ -106,10 +106,10 @@ def test_an_instance_beyond_the_limit_is_not_ignored() -> None:
     assert "at most 64 instances" in repr(task.explanation)
 
 
-def test_a_busy_service_needs_little_more_time_than_its_fault() -> None:
+def test_a_busy_service_needs_little_more_time_than_its_baseline_and_its_fault() -> None:
     driver = ObservedDriver(behaves(SHOP, FAILING_SHOP, SHOP), step("down", 15))
     driver.finish("t")
-    assert driver.now_ms - START_MS <= 1000 * (9 + 15 + 5)
+    assert driver.now_ms - START_MS <= 1000 * (26 + 15 + 5)
 
 
 def test_the_next_fault_waits_for_the_work_to_resume() -> None:
