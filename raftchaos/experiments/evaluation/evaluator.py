@@ -29,16 +29,14 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.common.records.record import MAX_INT64
-from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.evaluation.active_intervals import merge_intervals
 from raftchaos.experiments.evaluation.causes.confounders import (
     find_confounder,
-    find_kubelet_probes_hit,
     find_lost_proxy_process,
     was_active_between,
 )
 from raftchaos.experiments.evaluation.causes.overload import HostLoadHistory, explain_slowness, find_slowness
-from raftchaos.experiments.evaluation.exposure import exposures, first_unreplaced_target, summarize_faults
+from raftchaos.experiments.evaluation.exposure import exposures, summarize_faults
 from raftchaos.experiments.evaluation.late_attempts import LateAttemptOutcome, evaluate_late_attempt
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
 from raftchaos.experiments.evaluation.reach import ReachAnalysis, ReachResult
@@ -52,8 +50,8 @@ from raftchaos.experiments.evaluation.redirects import Switch, current_switch, e
 from raftchaos.experiments.evaluation.response_times import response_times
 from raftchaos.experiments.evaluation.retry_analysis import FaultPeriod
 from raftchaos.experiments.evaluation.samples import ClientTrafficSource, TaskSample
-from raftchaos.experiments.evaluation.service.series import ServiceSeries, worst_finding
-from raftchaos.experiments.evaluation.slo import Objective, SloStatus, worst_status
+from raftchaos.experiments.evaluation.service.findings import find_service_failure, with_service_finding
+from raftchaos.experiments.evaluation.slo import Objective, SloStatus
 from raftchaos.experiments.evaluation.task_monitor import (
     SAMPLE_DELIVERY_SECONDS,
     TaskMonitor,
@@ -63,7 +61,7 @@ from raftchaos.experiments.evaluation.task_monitor import (
     current_phase,
 )
 from raftchaos.experiments.evaluation.traffic import ClientTraffic, summarize_clients
-from raftchaos.experiments.evaluation.until_recovered import UntilOutcome, evaluate_until_recovered, time_limit_ms
+from raftchaos.experiments.evaluation.until_recovered import outcome_until_recovered
 from raftchaos.experiments.evaluation.window_stats import STABLE_STREAK_MS
 from raftchaos.experiments.evaluation.windows import (
     FaultWindow,
@@ -77,7 +75,6 @@ from raftchaos.experiments.evaluation.windows import (
 from raftchaos.experiments.reasons.assertions import SuccessRateUnknown
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import Observation
-from raftchaos.experiments.reasons.service import ServiceFinding, ServiceResult
 from raftchaos.experiments.reasons.steady_state import (
     AfterOneShotFault,
     ClientRequestCount,
@@ -86,11 +83,9 @@ from raftchaos.experiments.reasons.steady_state import (
     Confounder,
     DuringFaults,
     FaultsStillActive,
-    NotRecoveredUnderFault,
     PeriodicOutage,
     PulseWindow,
     StepNeverActive,
-    TargetLost,
 )
 from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult, StoredProbeSummary
 from raftchaos.experiments.state.execution import ExecutionState
@@ -259,8 +254,10 @@ class SteadyStateEvaluator(Evaluator):
         needs_load_baseline = task.collects_baselines and bool(task.orchestration.load)
         if not (task.orchestration.steady_state or task.orchestration.assertions or needs_load_baseline):
             return HealthAssessment()
-        phase, phase_start_ms = self._monitor_for(task).phase_and_start
-        if not task.recovering_since_ms and (failure := self._find_service_failure(task)):
+        monitor = self._monitor_for(task)
+        phase, phase_start_ms = monitor.phase_and_start
+        service_series = monitor.service_series.values()
+        if not task.recovering_since_ms and (failure := find_service_failure(self._state, task, service_series)):
             return HealthAssessment(FaultsStillActive(), failure)
         if phase is ProbePhase.AFTER:
             return self._assess_recovery(task, phase_start_ms)
@@ -269,43 +266,6 @@ class SteadyStateEvaluator(Evaluator):
         unobservable_reason = self._unobservable_reason(task, ProbePhase.CHAOS)
         breach = Explanation.of(ReasonCategory.UNKNOWN, unobservable_reason) if unobservable_reason else None
         return HealthAssessment(wait_reason=FaultsStillActive(), breach=breach)
-
-    def _find_service_failure(self, task: Task) -> Explanation | None:
-        """Return why a task must end because a `service` probe has seen a failure under its faults, or None."""
-        for series in self._monitor_for(task).service_series.values():
-            for judgment in series.judgments():
-                if judgment.failure is None:
-                    continue
-                if confounded := self._confound(task, judgment.failure, judgment.failed_at_ms):
-                    return Explanation.of(ReasonCategory.UNKNOWN, confounded)
-                return Explanation.of(ReasonCategory.STEADY_STATE, judgment.failure)
-        return None
-
-    def _confound(self, task: Task, failure: ServiceFinding, at_ms: int) -> Confounded | None:
-        """Return a failure with another possible cause since the start of the last fault before `at_ms`, or None."""
-        runs = [run for run in self._state.runs_of(task.id) if 0 < run.active_ms <= at_ms]
-        since_ms = max((run.active_ms for run in runs), default=task.started_ms)
-        confounder = self._find_confounder(task, [run for run in runs if run.active_ms == since_ms], since_ms, at_ms)
-        return None if confounder is None else Confounded(failure, confounder)
-
-    def _with_service_finding(self, task: Task, evaluation: Evaluation) -> Evaluation:
-        """Add the worst finding of the `service` probes. A failure that is stored already outlives its records."""
-        all_series = self._monitor_for(task).service_series.values()
-        judgments = {judgment.finding: judgment for series in all_series for judgment in series.judgments()}
-        if not judgments:
-            return evaluation
-        finding = worst_finding(list(judgments))
-        stored = task.evaluation.service_finding
-        if stored is not None and stored.is_failure and not finding.is_failure:
-            return replace(evaluation, service_finding=stored)
-        at_ms = judgments[finding].failed_at_ms or self._now_ms
-        if finding.is_failure and (confounded := self._confound(task, finding, at_ms)):
-            return replace(
-                evaluation,
-                inconclusive_reason=evaluation.inconclusive_reason or confounded,
-                service_finding=replace(finding, result=ServiceResult.UNKNOWN, is_failure=False),
-            )
-        return replace(evaluation, service_finding=finding)
 
     def _assess_baseline(self, task: Task, phase_start_ms: int) -> HealthAssessment:
         """Decide whether the first fault may begin. No fault is injected into a service that is not healthy."""
@@ -352,7 +312,9 @@ class SteadyStateEvaluator(Evaluator):
         if breach_outcome := self._outcome_if_breached(task, window, evidence):
             return breach_outcome
         if task.orchestration.steps[window.step_scope.step_index].until_recovered and window.intervals:
-            return self._outcome_until_recovered(task, window, evidence)
+            if not self._delivery_time_passed(self._first_update_ms):
+                return None
+            return outcome_until_recovered(self._state, task, monitor, window, self._now_ms)
         if not window.has_ended:
             return None
         if not window.intervals:
@@ -361,56 +323,10 @@ class SteadyStateEvaluator(Evaluator):
                 Survival.UNCLEAR,
                 StepNeverActive(task.orchestration.steps[window.step_scope.step_index].name, run_reason),
             )
-        reason = self._inconclusive_reason(task, window, evidence)
+        reason = evidence.inconclusive_reason(task)
         if evidence.awaits_responses(task, is_inconclusive=reason is not None):
             return None
         return evidence.outcome(Survival.UNCLEAR, reason) if reason else evidence.outcome(Survival.SURVIVED)
-
-    def _outcome_until_recovered(
-        self, task: Task, window: FaultWindow, evidence: WindowEvidence
-    ) -> WindowOutcome | None:
-        """Return the outcome of a step with `until: recovered`, which then ends, or None while it has to go on."""
-        is_active = any(run.status is RunStatus.ACTIVE for run in window.runs)
-        if not (window.has_ended or is_active) or not self._delivery_time_passed(self._first_update_ms):
-            return None
-        step_index = window.step_scope.step_index
-        step = task.orchestration.steps[step_index]
-        start_ms, _ = window.intervals[0]
-        until_ms = window.intervals[-1][1] if window.has_ended else self._now_ms
-        monitor = self._monitor_for(task)
-        keep_alive_times_ms = [series.keep_alive_ms(start_ms) or 0 for series in monitor.service_series.values()]
-        limit_ms = time_limit_ms(task, step, max(keep_alive_times_ms, default=None))
-        # A query with a window shows the start of the faults long after the service has recovered.
-        statuses = [
-            _status_under(series, window, until_ms)
-            for series in monitor.series_in_phase(ProbePhase.AFTER)
-            if not series.has_window
-        ]
-        outcome = evaluate_until_recovered(statuses, start_ms, until_ms, limit_ms, has_ended=window.has_ended)
-        if outcome is None:
-            return None
-        if outcome.survival is not Survival.SURVIVED:
-            return self._outcome_without_recovery(task, window, evidence, outcome, limit_ms)
-        runs = tuple(replace(run, ended_ms=run.ended_ms or until_ms) for run in window.runs)
-        ended_window = window._replace(runs=runs, has_ended=True)
-        reason = self._inconclusive_reason(task, ended_window, WindowEvidence(monitor, ended_window, until_ms))
-        return evidence.outcome(Survival.UNCLEAR, reason) if reason else evidence.outcome(Survival.SURVIVED)
-
-    def _outcome_without_recovery(
-        self, task: Task, window: FaultWindow, evidence: WindowEvidence, outcome: UntilOutcome, limit_ms: int
-    ) -> WindowOutcome:
-        assert outcome.observation is not None  # It is None only if the service has recovered.
-        if outcome.survival is Survival.UNCLEAR:
-            reason = DuringFaults(exposures(task, window.runs, self._now_ms), outcome.observation)
-            return evidence.outcome(Survival.UNCLEAR, first_unreplaced_target(task, window.runs) or reason)
-        step_index = window.step_scope.step_index
-        start_ms, _ = window.intervals[0]
-        finding = NotRecoveredUnderFault(
-            task.orchestration.steps[step_index].name, limit_ms / 1000, outcome.observation
-        )
-        confounder = self._find_confounder(task, window.runs, start_ms)
-        location = BreachLocation(step_index, start_ms + limit_ms, limit_ms)
-        return evidence.outcome(Survival.BROKE, Confounded(finding, confounder) if confounder else finding, location)
 
     def switch_outcome(self, task: Task, switch: Switch) -> SwitchOutcome | None:
         if not task.orchestration.steady_state:
@@ -466,18 +382,6 @@ class SteadyStateEvaluator(Evaluator):
             BreachLocation(fault_window.step_scope.step_index, since_ms, since_ms - faults_started_ms),
         )
 
-    def _inconclusive_reason(
-        self, task: Task, fault_window: FaultWindow, evidence: WindowEvidence
-    ) -> DuringFaults | TargetLost | None:
-        """Return why the service is not certain to have survived a window that has ended, or None if it is."""
-        if lost_target := first_unreplaced_target(task, fault_window.runs):
-            return lost_target
-        if kubelet_probes_hit := find_kubelet_probes_hit(task, fault_window.runs):
-            return DuringFaults(exposures(task, fault_window.runs, self._now_ms), kubelet_probes_hit)
-        for observation, pulse_view in evidence.inconclusive_reasons():
-            return DuringFaults(exposures(task, fault_window.runs, self._now_ms), observation, pulse_view)
-        return None
-
     def has_samples_until(self, until_ms: int) -> bool:
         if not self._delivery_time_passed(self._first_update_ms):
             # The nodes are still sending all their samples to this new leader.
@@ -500,7 +404,8 @@ class SteadyStateEvaluator(Evaluator):
         first write preserves the results measured during the faults, in case the node that measured them is lost during
         recovery.
         """
-        return self._with_service_finding(task, self._evaluate_probes(task))
+        service_series = self._monitor_for(task).service_series.values()
+        return with_service_finding(self._evaluate_probes(task), self._state, task, service_series, self._now_ms)
 
     def _evaluate_probes(self, task: Task) -> Evaluation:
         runs = self._state.runs_of(task.id)
@@ -786,13 +691,6 @@ class SteadyStateEvaluator(Evaluator):
         elif task.baseline_since_ms > monitor.baseline_since_ms:
             monitor.begin_baseline(task)
         return monitor
-
-
-def _status_under(series: ProbeSeries, window: FaultWindow, until_ms: int) -> SloStatus:
-    """Return a probe's status at a time, based only on its results under the faults of a window."""
-    if isinstance(series, ServiceSeries):
-        return series.status_under(window, until_ms)
-    return worst_status([objective.status(until_ms) for objective in series.objectives_in(window)])
 
 
 def _missed_baseline(task: Task, task_sample: TaskSample) -> bool:

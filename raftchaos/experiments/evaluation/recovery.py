@@ -29,6 +29,7 @@ from raftchaos.experiments.reasons.steady_state import (
 )
 from raftchaos.experiments.state.runs import Run, Survival
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.catalog import service
 
 CONFIRMATION_SECONDS: Final = 10.0
@@ -39,6 +40,10 @@ Connection pools and load balancers often fail once more, when they retry a conn
 
 _SERVICE_CONFIRMATION_SECONDS: Final = 4.0
 """The same time if there are only `service` probes, which ask for more evidence themselves after a relapse."""
+_NOTICE_SECONDS: Final = 130
+"""The time that a client gets to notice a failover. Heartbeats commonly give up after two intervals of a minute."""
+_RECONNECT_MS: Final = 20_000
+"""The time that a client gets after its TCP keep-alive has given up."""
 _MAX_SAMPLING_SECONDS: Final = 180.0
 """The longest time to wait for further probe results that may still change the outcome."""
 _RUN_DURATION_TOLERANCE_MS: Final = 400
@@ -193,3 +198,15 @@ def slowest_probe_seconds(task: Task) -> float:
         for probe in task.probes
     )
     return max(durations, default=0.0)
+
+
+def until_recovered_limit_ms(task: Task, step: ResolvedStep, keep_alive_ms: int | None) -> int:
+    """Return the time that a service gets under a step with `until: recovered`.
+
+    The time of a TCP keep-alive counts only if the step can wait for it.
+    """
+    step_ms = int(1000 * step.duration_seconds)
+    limit_ms = int(1000 * max(_NOTICE_SECONDS, task.orchestration.recovery_timeout_seconds))
+    if keep_alive_ms is not None and keep_alive_ms + _RECONNECT_MS <= step_ms:
+        limit_ms = max(limit_ms, keep_alive_ms + _RECONNECT_MS)
+    return min(limit_ms, step_ms)

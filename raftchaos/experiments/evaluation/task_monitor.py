@@ -14,6 +14,8 @@ from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.evaluation.alert_series import AlertSeries
 from raftchaos.experiments.evaluation.assertions.evaluator import AssertionEvaluator
 from raftchaos.experiments.evaluation.baseline.responses import BaselineCollector
+from raftchaos.experiments.evaluation.causes.confounders import find_kubelet_probes_hit
+from raftchaos.experiments.evaluation.exposure import exposures, first_unreplaced_target
 from raftchaos.experiments.evaluation.metric_series import MetricSeries
 from raftchaos.experiments.evaluation.probe_series import ObjectiveFactory, PolledSeries, ProbeSeries, TrafficSeries
 from raftchaos.experiments.evaluation.reach import ReachAnalysis, ReachEvaluator
@@ -24,7 +26,13 @@ from raftchaos.experiments.evaluation.service.series import ServiceSeries
 from raftchaos.experiments.evaluation.slo import Objective, objectives_for
 from raftchaos.experiments.evaluation.windows import FaultWindow, last_fault_ms, window_since, window_since_one_shot
 from raftchaos.experiments.reasons.observations import Observation
-from raftchaos.experiments.reasons.steady_state import Confounded, PulseWindow, SteadyStateReason
+from raftchaos.experiments.reasons.steady_state import (
+    Confounded,
+    DuringFaults,
+    PulseWindow,
+    SteadyStateReason,
+    TargetLost,
+)
 from raftchaos.experiments.state.evaluation import BreachLocation
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
 from raftchaos.experiments.state.resolved import AssertionKind
@@ -207,8 +215,18 @@ class WindowEvidence:
             if breach := objective.breach(self._now_ms, has_ended=window.has_ended):
                 yield objective, breach, None
 
-    def inconclusive_reasons(self) -> Iterator[tuple[Observation, PulseWindow | None]]:
-        """Yield each reason why the service is not certain to have survived the window. The window must have ended."""
+    def inconclusive_reason(self, task: Task) -> DuringFaults | TargetLost | None:
+        """Return why the service is not certain to have survived the window, which has ended, or None if it is."""
+        runs = self._window.runs
+        if lost_target := first_unreplaced_target(task, runs):
+            return lost_target
+        if kubelet_probes_hit := find_kubelet_probes_hit(task, runs):
+            return DuringFaults(exposures(task, runs, self._now_ms), kubelet_probes_hit)
+        for observation, pulse_view in self._inconclusive_observations():
+            return DuringFaults(exposures(task, runs, self._now_ms), observation, pulse_view)
+        return None
+
+    def _inconclusive_observations(self) -> Iterator[tuple[Observation, PulseWindow | None]]:
         window = self._window
         yield from self._blind_spots()
         window_ms = window.active_duration_ms(window.end_ms)

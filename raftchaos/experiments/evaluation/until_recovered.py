@@ -9,21 +9,30 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
+from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.evaluation.causes.confounders import find_confounder
+from raftchaos.experiments.evaluation.exposure import exposures, first_unreplaced_target
+from raftchaos.experiments.evaluation.probe_series import ProbeSeries
+from raftchaos.experiments.evaluation.recovery import until_recovered_limit_ms
+from raftchaos.experiments.evaluation.service.series import ServiceSeries
 from raftchaos.experiments.evaluation.slo import SloStatus, worst_status
+from raftchaos.experiments.evaluation.task_monitor import TaskMonitor, WindowEvidence, WindowOutcome
+from raftchaos.experiments.evaluation.windows import FaultWindow
 from raftchaos.experiments.reasons.observations import Observation
+from raftchaos.experiments.reasons.steady_state import Confounded, DuringFaults, NotRecoveredUnderFault
+from raftchaos.experiments.state.evaluation import BreachLocation
+from raftchaos.experiments.state.execution import ExecutionState
 from raftchaos.experiments.state.runs import Survival
 from raftchaos.experiments.state.tasks import Task
-from raftchaos.faults.spec.resolved import ResolvedStep
+from raftchaos.probes.spec.resolved import ProbePhase
 
-_NOTICE_SECONDS: Final = 130
-"""The time that any client gets to notice. Heartbeats commonly give up after two intervals of a minute."""
-_RECONNECT_MS: Final = 20_000
-"""The time that a client gets after its TCP keep-alive has given up."""
 _CONFIRMATION_MS: Final = 5000
 """How long the service must have been well. A pool finds its old connections only as it uses them."""
 
 
-class UntilOutcome(NamedTuple):
+class _WaitOutcome(NamedTuple):
     """The end of the wait for a recovery under the faults."""
 
     survival: Survival
@@ -31,18 +40,57 @@ class UntilOutcome(NamedTuple):
     """Why the service is not known to have recovered, or None if it has."""
 
 
-def time_limit_ms(task: Task, step: ResolvedStep, keep_alive_ms: int | None) -> int:
-    """Return the time that a service gets under a step. A keep-alive counts only if the step can wait for it."""
-    step_ms = int(1000 * step.duration_seconds)
-    limit_ms = int(1000 * max(_NOTICE_SECONDS, task.orchestration.recovery_timeout_seconds))
-    if keep_alive_ms is not None and keep_alive_ms + _RECONNECT_MS <= step_ms:
-        limit_ms = max(limit_ms, keep_alive_ms + _RECONNECT_MS)
-    return min(limit_ms, step_ms)
+def outcome_until_recovered(
+    state: ExecutionState, task: Task, monitor: TaskMonitor, window: FaultWindow, now_ms: int
+) -> WindowOutcome | None:
+    """Return the outcome of a step whose faults have been active, or None while it has to go on.
+
+    An outcome ends the step.
+    """
+    if not (window.has_ended or any(run.status is RunStatus.ACTIVE for run in window.runs)):
+        return None
+    step_index = window.step_scope.step_index
+    step = task.orchestration.steps[step_index]
+    start_ms, _ = window.intervals[0]
+    until_ms = window.intervals[-1][1] if window.has_ended else now_ms
+    keep_alive_times_ms = [series.keep_alive_ms(start_ms) or 0 for series in monitor.service_series.values()]
+    limit_ms = until_recovered_limit_ms(task, step, max(keep_alive_times_ms, default=None))
+    # A query with a window shows the start of the faults long after the service has recovered.
+    statuses = [
+        _status_under(series, window, until_ms)
+        for series in monitor.series_in_phase(ProbePhase.AFTER)
+        if not series.has_window
+    ]
+    outcome = _evaluate_wait(statuses, start_ms, until_ms, limit_ms, has_ended=window.has_ended)
+    if outcome is None:
+        return None
+
+    evidence = WindowEvidence(monitor, window, now_ms)
+    if outcome.survival is Survival.SURVIVED:
+        runs = tuple(replace(run, ended_ms=run.ended_ms or until_ms) for run in window.runs)
+        ended_window = window._replace(runs=runs, has_ended=True)
+        reason = WindowEvidence(monitor, ended_window, until_ms).inconclusive_reason(task)
+        return evidence.outcome(Survival.UNCLEAR, reason) if reason else evidence.outcome(Survival.SURVIVED)
+    assert outcome.observation is not None  # It is None only if the service has recovered.
+    if outcome.survival is Survival.UNCLEAR:
+        reason = DuringFaults(exposures(task, window.runs, now_ms), outcome.observation)
+        return evidence.outcome(Survival.UNCLEAR, first_unreplaced_target(task, window.runs) or reason)
+    finding = NotRecoveredUnderFault(step.name, limit_ms / 1000, outcome.observation)
+    confounder = find_confounder(state, task, window.runs, start_ms, now_ms)
+    location = BreachLocation(step_index, start_ms + limit_ms, limit_ms)
+    return evidence.outcome(Survival.BROKE, Confounded(finding, confounder) if confounder else finding, location)
 
 
-def evaluate_until_recovered(
+def _status_under(series: ProbeSeries, window: FaultWindow, until_ms: int) -> SloStatus:
+    """Return a probe's status at a time, based only on its results under the faults of a window."""
+    if isinstance(series, ServiceSeries):
+        return series.status_under(window, until_ms)
+    return worst_status([objective.status(until_ms) for objective in series.objectives_in(window)])
+
+
+def _evaluate_wait(
     statuses: Sequence[SloStatus], start_ms: int, now_ms: int, limit_ms: int, *, has_ended: bool
-) -> UntilOutcome | None:
+) -> _WaitOutcome | None:
     """Return the outcome of the wait, or None while it goes on.
 
     Args:
@@ -57,8 +105,8 @@ def evaluate_until_recovered(
     status = worst_status(statuses) if statuses else SloStatus(True)
     if status.holds:
         is_confirmed = now_ms - max(start_ms, status.healthy_since_ms) >= _CONFIRMATION_MS
-        return UntilOutcome(Survival.SURVIVED) if is_confirmed or is_time_over or has_ended else None
+        return _WaitOutcome(Survival.SURVIVED) if is_confirmed or is_time_over or has_ended else None
     if not (is_time_over or has_ended):
         return None
     is_broken = is_time_over and status.holds is False
-    return UntilOutcome(Survival.BROKE if is_broken else Survival.UNCLEAR, status.observation)
+    return _WaitOutcome(Survival.BROKE if is_broken else Survival.UNCLEAR, status.observation)

@@ -4,5 +4,5 @@
 - `records` defines its inputs, and the results of the three parts.
 - `baseline` decides how long the service is watched before the first fault.
 - `answers`, `processes` and `work` each hold the rules for one kind of evidence.
-- `series` collects the records of a task, and passes the judgment to the evaluator.
+- `series` collects the records of a task, and `findings` passes their judgments to the evaluator.
 """

@@ -9,11 +9,11 @@ from typing import Final
 from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
+from raftchaos.experiments.evaluation.recovery import until_recovered_limit_ms
 from raftchaos.experiments.evaluation.samples import ProbeSample
 from raftchaos.experiments.evaluation.service.judge import Judgment, judge_service
 from raftchaos.experiments.evaluation.service.records import Expectations, FaultPeriod, PeriodKind, Second, between
 from raftchaos.experiments.evaluation.slo import SloStatus
-from raftchaos.experiments.evaluation.until_recovered import time_limit_ms
 from raftchaos.experiments.evaluation.windows import FaultWindow
 from raftchaos.experiments.reasons.observations import (
     NoNodeCanProbe,
@@ -212,7 +212,8 @@ class ServiceSeries(ProbeSeries):
         until_runs = [run for run in runs if orchestration.step_of(run.id).until_recovered]
         if until_runs:
             last_run = max(until_runs, key=lambda run: run.active_ms)
-            limit_ms = time_limit_ms(task, orchestration.step_of(last_run.id), self.keep_alive_ms(last_run.active_ms))
+            keep_alive_ms = self.keep_alive_ms(last_run.active_ms)
+            limit_ms = until_recovered_limit_ms(task, orchestration.step_of(last_run.id), keep_alive_ms)
             expectations = expectations._replace(until_recovered_ms=limit_ms)
         return _fault_periods(task, runs), expectations
 
