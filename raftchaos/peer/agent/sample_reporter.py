@@ -414,7 +414,7 @@ class SampleReporter:
                     self._health_thresholds[task_id, index] = from_plain(probe.expect, health.HealthExpected).above
                 elif probe.type == service.PROBE.type:
                     key = f"{task_id}/{index}"
-                    self._service_probes[key] = WatchingProbe(key, _observation_of(probe, task), task.started_ms > 0)
+                    self._service_probes[key] = _watching_probe(key, probe, task)
                     self._probe_sources[key] = task_id, ProbeSource(index)
                 else:
                     probes[f"{task_id}/{index}"] = probe
@@ -491,6 +491,16 @@ class SampleReporter:
         if (sender, message.term) == self._leader and message.incarnation == self._peer.incarnation:
             self._acked_number = max(self._acked_number, min(message.last_sequence_number, self._last_number))
             self._wake.set()
+
+
+def _watching_probe(key: str, probe: ResolvedProbe, task: Task) -> WatchingProbe:
+    cell = task.orchestration.cell
+    return WatchingProbe(
+        key=key,
+        observation=_observation_of(probe, task),
+        run_started_ms=None if cell is None else cell.run_started_ms,
+        has_task_started=task.started_ms > 0,
+    )
 
 
 def _observation_of(probe: ResolvedProbe, task: Task) -> Observation:

@@ -15,9 +15,9 @@ from tests.support.service_records import FAILING_SHOP, SHOP
 EARLIER_SHOP = replace(SHOP, is_from_earlier_task=True)
 
 
-def probe(task: str, dependency: str = "redis", *, has_started: bool = False) -> WatchingProbe:
+def probe(task: str, dependency: str = "redis", *, run: int | None = 1, has_started: bool = False) -> WatchingProbe:
     observation = Observation(selection=Selection("shop", dependency), step=step("down", 3))
-    return WatchingProbe(f"{task}/0", observation, has_started)
+    return WatchingProbe(f"{task}/0", observation, run, has_started)
 
 
 def after_first_task(*, has_started: bool = True, baseline_seconds: int = 30) -> ServiceBaselines:
@@ -58,10 +58,12 @@ def test_a_baseline_that_was_not_accepted_is_not_passed_on() -> None:
     [
         (probe("second", "postgres"), SHOP, 2000),
         (probe("second"), replace(SHOP, instance="another"), 2000),
+        (probe("second", run=2), SHOP, 2000),
+        (probe("second", run=None), SHOP, 2000),
         (probe("second"), SHOP, MAX_PAUSE_MS + 1),
     ],
 )
-def test_a_baseline_is_not_passed_on_to_another_link_or_instance_or_after_a_pause(
+def test_a_baseline_is_not_passed_on_to_another_link_instance_or_run_or_after_a_long_pause(
     next_probe: WatchingProbe, record: ServiceActivity, now_ms: int
 ) -> None:
     assert earlier_records(after_first_task(), next_probe, record, now_ms) == ()
