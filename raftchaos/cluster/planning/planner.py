@@ -131,6 +131,8 @@ def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
 def _plan_steps(round_: PlanningRound, progress: Progress) -> list[Command]:
     """Return the next commands for a task whose steps may proceed as far as the health of its service allows."""
     task = progress.task
+    if _only_awaits_restart(progress):
+        return []
     if (evaluations := _plan_step_evaluations(round_, progress)) is not None:
         return evaluations
     breach = round_.evaluator.assess_health(task).breach
@@ -139,6 +141,19 @@ def _plan_steps(round_: PlanningRound, progress: Progress) -> list[Command]:
     commands = _plan_skips(round_, task, progress.runs) + next_commands(round_, progress)
     commands = gate_on_start_hooks(round_, progress, commands)
     return _gate_on_baselines(round_, task, redirects.gate_on_start(round_, progress, commands))
+
+
+def _only_awaits_restart(progress: Progress) -> bool:
+    """Return whether a task does nothing but wait for a dependency that it has restarted.
+
+    A breach is judged only afterward. Ending the step would revert nothing, and nobody would see the dependency return.
+    """
+    orchestration = progress.task.orchestration
+    open_runs = [run for run in progress.runs if not run.ended]
+    faults = [fault for run in open_runs for fault in orchestration.step_of(run.id).faults]
+    if orchestration.steps_in_parallel or not (faults and all(fault.restarted_dependency for fault in faults)):
+        return False
+    return all(run.status is RunStatus.ACTIVE for run in open_runs)
 
 
 def _gate_on_baselines(round_: PlanningRound, task: Task, commands: list[Command]) -> list[Command]:

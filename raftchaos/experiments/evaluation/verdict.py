@@ -100,7 +100,7 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     """
     conclusion = _with_redirects(progress, _conclude(progress, evaluation))
     if stayed_down := _first_dependency_still_down(progress):
-        conclusion = _without_recovery(progress.task, conclusion, stayed_down)
+        conclusion = _without_recovery(conclusion, stayed_down)
     elif evaluation.service_finding is not None:
         conclusion = _with_service_finding(progress, conclusion, evaluation.service_finding)
     if failed_restart := _first_failed_restart(progress):
@@ -137,15 +137,12 @@ def _cause_in(reason: AnyReason) -> ServiceCause | None:
     return next((fact.cause for fact in (reason, *astuple(reason)) if isinstance(fact, ServiceFinding)), None)
 
 
-def _without_recovery(task: Task, conclusion: Conclusion, stayed_down: DependencyStayedDown) -> Conclusion:
+def _without_recovery(conclusion: Conclusion, stayed_down: DependencyStayedDown) -> Conclusion:
     """Withdraw what was concluded about a service's recovery, because a restarted dependency had not come back."""
     status, verdict, _ = conclusion
     has_own_reason = verdict is Verdict.INCONCLUSIVE and status is not TaskStatus.COMPLETED
     if has_own_reason or status is TaskStatus.REVERT_FAILED:
         return conclusion
-    if aborted_for_steady_state(task) and task.evaluation.breach is not None:
-        # The service had to keep working meanwhile, and its breach has ended the step before the dependency was back.
-        return conclusion._replace(explanation=task.explanation)
     return Conclusion(status, Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, stayed_down))
 
 
@@ -363,9 +360,13 @@ def inapplicable_steps(progress: Progress, finding: ServiceFinding | None) -> di
         if other_faults or not (fault.is_redirected and coverages) or any(each.affected for each in coverages):
             continue
         causes = {miss.cause for coverage in coverages for miss in coverage.could_not_be_affected}
-        has_no_calls = finding.only_listens and not causes and not any(each.not_matched for each in coverages)
-        if causes == {MissCause.TLS} or has_no_calls:
-            inapplicable[index] = ErrorsDoNotApply(fault.type, step.name, is_encrypted=bool(causes))
+        has_calls = any(each.not_matched for each in coverages)
+        if causes == {MissCause.TLS}:
+            inapplicable[index] = ErrorsDoNotApply(fault.type, step.name, "encrypts")
+        elif finding.only_listens and not (causes or has_calls):
+            inapplicable[index] = ErrorsDoNotApply(fault.type, step.name, "onlyListens")
+        elif has_calls and not causes and step.until_recovered and fault.parameters.get("onlyOpenConnections"):
+            inapplicable[index] = ErrorsDoNotApply(fault.type, step.name, "onlyReads")
     return inapplicable
 
 

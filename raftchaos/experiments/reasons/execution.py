@@ -158,13 +158,15 @@ class NoOpenConnection(BaseReason, frozen=True):
     step: str
 
 
+ClientHabit = Literal["encrypts", "onlyListens", "onlyReads"]
+
+
 class ErrorsDoNotApply(BaseReason, frozen=True):
-    """An observed service makes no call that a fault could answer with an error, however often the step is repeated."""
+    """An observed service makes no call that a fault could answer with an error."""
 
     fault: str
     step: str
-    is_encrypted: bool
-    """True if the connections that the fault selects use TLS, and False if it only listens to the dependency."""
+    habit: ClientHabit
 
 
 class DependencyNotUsed(BaseReason, frozen=True):

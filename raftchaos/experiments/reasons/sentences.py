@@ -661,9 +661,13 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:  #
             return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {place}{detail}"
         case execution.NoOpenConnection(fault, step):
             return f"{fault} of the step {_quoted(step)} does not apply, because no connection was open at its start"
-        case execution.ErrorsDoNotApply(fault, step, is_encrypted):
-            habit = "encrypts its calls" if is_encrypted else "only listens to the dependency"
-            return f"{fault} of the step {_quoted(step)} does not apply, because the service {habit}"
+        case execution.ErrorsDoNotApply(fault, step, habit):
+            behavior = {
+                "encrypts": "encrypts its calls",
+                "onlyListens": "only listens to the dependency",
+                "onlyReads": "wrote nothing on its old connections meanwhile",
+            }[habit]
+            return f"{fault} of the step {_quoted(step)} does not apply, because the service {behavior}"
         case execution.DependencyStayedDown(dependency, step):
             return (
                 f"{dependency} was not back when the step {_quoted(step)} ended, so the service's recovery was not "

@@ -57,7 +57,7 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
         case ServiceCause.ANSWERS_UNREADABLE:
             return "the service's answers could not be judged, because its clients do not use plain HTTP"
         case ServiceCause.TOO_FEW_REQUESTS:
-            return f"there were too few requests for {subject} to show whether it has recovered"
+            return f"there were too few requests for {subject} to show whether it is well"
         case ServiceCause.WORK_NOT_SEEN:
             return f"there were few or no more {subject} for {duration}, but there may have been no work"
         case ServiceCause.PRODUCER_MAY_HAVE_PAUSED:
@@ -107,7 +107,7 @@ def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - on
         case ServiceCause.FAULT_NOT_MET:
             return f"These requests are cached, or do not need {dependency}. Probe a page that calls it every time."
         case ServiceCause.ANSWERS_UNREADABLE:
-            return "Probe the service's pages or objectives, and remove `chaos` from the `during` of this probe."
+            return f"Probe a page that calls {dependency}, as `raftchaos init --force --url URL` does."
         case ServiceCause.WORK_NOT_SEEN | ServiceCause.PRODUCER_MAY_HAVE_PAUSED | ServiceCause.PROCESS_MISSING:
             return "Check that the service still does its work. If it does, run the experiment under steady traffic."
         case ServiceCause.NOT_OBSERVED | ServiceCause.STILL_OBSERVING:

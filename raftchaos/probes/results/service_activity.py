@@ -71,6 +71,8 @@ class RouteActivity(Record, frozen=True, array_like=True, gc=False):
     """The number of requests that were unanswered at the end of the second."""
     oldest_pending_ms: Count = 0
     """The age of the oldest of them."""
+    declined: Count = 0
+    """How many of the `good` answers were client errors or redirects, such as 404, or one to a login page."""
 
     @property
     def ended(self) -> int:

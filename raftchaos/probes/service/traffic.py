@@ -30,6 +30,8 @@ from raftchaos.probes.service.routes import RouteNames
 _REQUEST_LINE: Final = re.compile(rb"(GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS) (?:https?://[^/ ]*)?(/[^ ?#;\r\n]*)")
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] (101|[2-9][0-9][0-9])")
 """The beginning of a final answer. Interim ones, such as 100 Continue, do not match."""
+_FIRST_REDIRECT: Final = b"300"
+_NOT_MODIFIED: Final = b"304"
 _FIRST_SERVER_ERROR: Final = b"500"
 _SWITCHING_PROTOCOLS: Final = b"101"
 _HALF_CLOSE_SECONDS: Final = 0.1
@@ -49,7 +51,8 @@ _cached_size_class: Final = functools.lru_cache(maxsize=16_384)(size_class)
 
 
 class _Ending(Enum):
-    GOOD = auto()
+    SUCCESS = auto()
+    DECLINED = auto()
     SERVER_ERROR = auto()
     CUT_OFF = auto()
     ABANDONED = auto()
@@ -280,7 +283,7 @@ class TrafficCounter:
                 status = status_line[1]
                 connection.link.is_http = True
                 connection.may_carry_requests = status != _SWITCHING_PROTOCOLS
-                self._end_request(key, _Ending.GOOD if status < _FIRST_SERVER_ERROR else _Ending.SERVER_ERROR, now)
+                self._end_request(key, _ending_of(status), now)
             elif not connection.link.is_http and not b"HTTP/1.".startswith(data[: len(b"HTTP/1.")]):
                 # Another protocol has a command that looks like a request, as Redis has in `GET /key`.
                 connection.may_carry_requests = False
@@ -308,7 +311,7 @@ class TrafficCounter:
             activities.append(
                 RouteActivity(
                     route=name,
-                    good=route.endings[_Ending.GOOD],
+                    good=route.endings[_Ending.SUCCESS] + route.endings[_Ending.DECLINED],
                     server_errors=route.endings[_Ending.SERVER_ERROR],
                     cut_off=route.endings[_Ending.CUT_OFF],
                     abandoned=route.endings[_Ending.ABANDONED],
@@ -317,6 +320,7 @@ class TrafficCounter:
                     slowest_ms=round(1000 * route.slowest_seconds),
                     pending=len(ages_by_route[name]),
                     oldest_pending_ms=round(1000 * max(ages_by_route[name], default=0.0)),
+                    declined=route.endings[_Ending.DECLINED],
                 )
             )
         self._routes.clear()
@@ -349,6 +353,12 @@ class TrafficCounter:
             link.attempts = 0
             link.refused = 0
         return tuple(activities)
+
+
+def _ending_of(status: bytes) -> _Ending:
+    if status < _FIRST_REDIRECT or status == _NOT_MODIFIED:
+        return _Ending.SUCCESS
+    return _Ending.DECLINED if status < _FIRST_SERVER_ERROR else _Ending.SERVER_ERROR
 
 
 def _advance(stream: _Stream, sequence: int, size: int) -> bool:

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
-import yaml
 
 from raftchaos.reports import fixes
 from tests.support.doc_pages import read_page, shell_commands
@@ -62,14 +61,6 @@ def outcome_seen_by(requests: list[Request], task: dict[str, Any]) -> str:
     return "degradedAndRecovered" if all(are_good[-5:]) else "didNotRecover"
 
 
-def delete_read_only_step(system: RunningSystem, dependency: str) -> None:
-    """Delete the second step of a failover, as the guide advises for a service that never writes."""
-    (file,) = (system.a.folder / "chaos/experiments").glob(f"*-{dependency}-failover.yaml")
-    document = yaml.safe_load(file.read_text())
-    assert document["spec"]["steps"].pop()["parameters"]["onlyOpenConnections"]
-    file.write_text(yaml.safe_dump(document))
-
-
 def test_a_call_without_a_timeout_fails_although_nginx_hides_it(tmp_path: Path) -> None:
     with running_system(tmp_path, is_repaired=False) as system:
         start_clients(system)
@@ -104,7 +95,6 @@ def test_the_repaired_service_passes(tmp_path: Path) -> None:
         }
         system.a.run(f"{INIT} {CONSENTS} {PAGE} {SHORTER_OUTAGE} --optional redis-server")
         assert json.loads(system.a.run("raftchaos task list -o json"))["tasks"] == []
-        delete_read_only_step(system, "postgres")  # The cart writes only to Redis.
         cells = run_experiments(system, RUN, exit_code=0)
         events = {fault for dependency, fault in cells if dependency == "postgres"}
         assert events >= {"slow", "errors", "short-outage", "down", "failover"}

@@ -399,7 +399,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "dead_connections of the step 'one' does not apply, because no connection was open at its start",
     ),
     (
-        execution.ErrorsDoNotApply("redis_error", "one", is_encrypted=True),
+        execution.ErrorsDoNotApply("redis_error", "one", "encrypts"),
         "redis_error of the step 'one' does not apply, because the service encrypts its calls",
     ),
     (execution.FaultAffectedNothing("latency", "one", "idle"), "latency of the step 'one' affected nothing: idle"),

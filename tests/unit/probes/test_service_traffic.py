@@ -164,8 +164,16 @@ def test_a_request_is_pending_until_its_final_answer(wire: Wire) -> None:
     client.send(b"HTTP/1.1 503 Unavailable\r\n\r\n")
     client.receive(REQUEST)
     client.send(b"HTTP/1.1 404 Not Found\r\n\r\n")
-    expected = RouteActivity(ROUTE, good=1, server_errors=1, with_calls=1, total_ms=1000, slowest_ms=1000)
+    expected = RouteActivity(ROUTE, good=1, server_errors=1, with_calls=1, total_ms=1000, slowest_ms=1000, declined=1)
     assert wire.report().routes == (expected,)
+
+
+@pytest.mark.parametrize(("status", "declined"), [(204, 0), (302, 1), (304, 0), (429, 1)])
+def test_redirects_and_client_errors_are_told_from_successes(wire: Wire, status: int, declined: int) -> None:
+    client = wire.client()
+    client.receive(REQUEST)
+    client.send(b"HTTP/1.1 %d Text\r\n\r\n" % status)
+    assert wire.report().routes == (RouteActivity(ROUTE, good=1, declined=declined),)
 
 
 @pytest.mark.parametrize("flags", [FIN | ACK, RST])

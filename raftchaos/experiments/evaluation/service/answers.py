@@ -2,6 +2,9 @@
 
 A request is *bad* if it failed or was late. Only a route that worked before the faults can prove a failure, but bad
 requests of any route rule out that the service has survived.
+
+Some services hide the loss of a dependency behind a 401, a 404 or a redirect. Such *declined* requests count as failed
+in a second in which they are the majority of a route that usually has few.
 """
 
 from __future__ import annotations
@@ -22,6 +25,9 @@ _LATE_FACTOR: Final = 3
 """An answer is late after this multiple of the usual time plus the margin, which is below the delay of "slow"."""
 _OPEN_ENDED_MS: Final = 5000
 """A route that usually takes this long, such as a long poll, is never late, and its clients may leave."""
+_WAITING_MS: Final = 250
+"""A route that usually takes this long without calling the dependency may be waiting for its events."""
+_RARELY_DECLINED_SHARE: Final = 0.1
 _FREQUENT_SECONDS: Final = 4
 """In how many seconds of the baseline a route needs requests for more of them to be expected."""
 _ALLOWED_BAD_SHARE: Final = 0.05
@@ -34,6 +40,8 @@ _DEGRADED_P_VALUE: Final = 0.2
 """This is generous, because "survived" is the claim that needs proof."""
 _MIN_CALLING_REQUESTS: Final = 3
 _CALLING_P_VALUE: Final = 0.001
+_MIN_IDLE_SHARE: Final = 0.1
+"""With less time between the requests, the calls of background threads cannot be counted."""
 _ALWAYS_CALLING_SHARE: Final = 0.95
 _RECOVERY_STREAK: Final = 3
 _STREAK_PER_RELAPSE: Final = 4
@@ -54,6 +62,7 @@ class RouteBaseline(NamedTuple):
     usual_ms: int = 0
     """The upper quartile of the longest times in each second."""
     is_frequent: bool = False
+    is_rarely_declined: bool = False
 
     @property
     def worked(self) -> bool:
@@ -64,6 +73,11 @@ class RouteBaseline(NamedTuple):
     def failed_share(self) -> float:
         """The share of failed requests, or 0 if there were no requests."""
         return self.failed / max(self.total, 1)
+
+    @property
+    def may_wait(self) -> bool:
+        """Whether the route may be a long poll, which rightly waits for longer while the dependency has no events."""
+        return self.usual_ms >= (_OPEN_ENDED_MS if self.with_calls else _WAITING_MS)
 
 
 Baselines = Mapping[str, RouteBaseline]
@@ -76,6 +90,8 @@ class _Tally(NamedTuple):
     end_ms: int
     total: int
     failed: int
+    declined: int
+    """How many of the failed requests were merely declined."""
     late: int
     slowest_ms: int
     overdue_ms: int
@@ -99,12 +115,15 @@ def learn_routes(baseline: Sequence[Second]) -> dict[str, RouteBaseline]:
     for name, routes in activities.items():
         longest_ms = sorted(max(route.slowest_ms, route.oldest_pending_ms) for route in routes)
         usual_ms = longest_ms[3 * (len(longest_ms) - 1) // 4]
+        total = sum(route.ended for route in routes)
+        is_frequent = name in http_routes and sum(route.ended > 0 for route in routes) >= _FREQUENT_SECONDS
         baselines[name] = RouteBaseline(
-            total=sum(route.ended for route in routes),
+            total=total,
             failed=sum(_failed(route, usual_ms) for route in routes),
             with_calls=sum(route.with_calls for route in routes),
             usual_ms=usual_ms,
-            is_frequent=name in http_routes and sum(route.ended > 0 for route in routes) >= _FREQUENT_SECONDS,
+            is_frequent=is_frequent,
+            is_rarely_declined=is_frequent and sum(route.declined for route in routes) < _RARELY_DECLINED_SHARE * total,
         )
     return baselines
 
@@ -128,21 +147,23 @@ def _tally_routes(seconds: Sequence[Second], baselines: Baselines) -> dict[str, 
         for route in (*second.activity.routes, *_connections_as_routes(second)):
             usual = baselines.get(route.route, _NEW_ROUTE)
             if usual.worked or not usual.total:
-                tallies.setdefault(route.route, []).append(_tally(second, route, usual.usual_ms))
+                tallies.setdefault(route.route, []).append(_tally(second, route, usual))
     return tallies
 
 
-def _tally(second: Second, route: RouteActivity, usual_ms: int) -> _Tally:
+def _tally(second: Second, route: RouteActivity, usual: RouteBaseline) -> _Tally:
     late = 0
     overdue_ms = 0
-    if usual_ms < _OPEN_ENDED_MS:
-        limit_ms = _LATE_MARGIN_MS + _LATE_FACTOR * usual_ms
+    if usual.usual_ms < _OPEN_ENDED_MS:
+        limit_ms = _LATE_MARGIN_MS + _LATE_FACTOR * usual.usual_ms
         if route.slowest_ms > limit_ms:
             late = route.ended if route.total_ms > limit_ms * route.ended else 1
         # If packets are missing, the answer may be among them.
         if route.oldest_pending_ms > limit_ms and not second.activity.is_incomplete:
             overdue_ms = route.oldest_pending_ms
-    return _Tally(second.end_ms, route.ended, _failed(route, usual_ms), late, route.slowest_ms, overdue_ms)
+    declined = route.declined if usual.is_rarely_declined and 2 * route.declined > route.good else 0
+    failed = _failed(route, usual.usual_ms) + declined
+    return _Tally(second.end_ms, route.ended, failed, declined, late, route.slowest_ms, overdue_ms)
 
 
 def _proves_failure(tallies: Sequence[_Tally], usual: RouteBaseline) -> bool:
@@ -150,6 +171,8 @@ def _proves_failure(tallies: Sequence[_Tally], usual: RouteBaseline) -> bool:
     bad = sum(tally.bad for tally in tallies)
     total = sum(tally.total for tally in tallies)
     allowed_share = min(2 * usual.failed_share + _ALLOWED_BAD_SHARE, 1 - _ALLOWED_BAD_SHARE)
+    if 2 * sum(tally.declined for tally in tallies) > bad:
+        allowed_share = max(allowed_share, 0.5)  # The clients decide how many of their requests are declined.
     is_significant = binomial_tail_bound(allowed_share, total, bad) < _FAILURE_P_VALUE
     return usual.worked and bad >= _MIN_BAD_REQUESTS and is_significant
 
@@ -172,7 +195,8 @@ def find_calling_routes(seconds: Sequence[Second]) -> set[str]:
     """Return the routes whose requests call the dependency.
 
     A request may merely overlap with a call of a background thread. The rate of calls between the requests gives the
-    chance of that, and a route has to exceed it.
+    chance of that, and a route has to exceed it. If some request is nearly always unanswered, that rate is unknown, and
+    most requests of a route have to overlap with calls.
     """
     sums: dict[str, tuple[int, int, int]] = {}
     for second in seconds:
@@ -180,18 +204,24 @@ def find_calling_routes(seconds: Sequence[Second]) -> set[str]:
             total, with_calls, total_ms = sums.get(route.route, (0, 0, 0))
             sums[route.route] = (total + route.ended, with_calls + route.with_calls, total_ms + route.total_ms)
     span_ms = SECOND_MS * len(seconds)
-    # Concurrent requests add up to more than the time that they occupy, so a tenth of it is taken to be idle.
-    idle_ms = max(span_ms - sum(total_ms for _, _, total_ms in sums.values()), span_ms / 10, 1)
-    calls_per_ms = sum(second.activity.background_calls for second in seconds) / idle_ms
+    idle_ms = sum(map(_idle_ms, seconds))
+    min_idle_ms = max(_MIN_IDLE_SHARE * span_ms, 1)
+    calls_per_ms = sum(second.activity.background_calls for second in seconds) / max(idle_ms, min_idle_ms)
     calling_routes = set()
     for name, (total, with_calls, total_ms) in sums.items():
         if min(total, with_calls) < _MIN_CALLING_REQUESTS:
             continue
         # Durations are rounded down, and a thread that shares a lock with the requests overlaps more often.
         chance = 1 - exp(-2 * calls_per_ms * (total_ms / total + 1))
-        if binomial_tail_bound(chance, total, min(total, with_calls)) < _CALLING_P_VALUE:
+        may_be_overlap = idle_ms < min_idle_ms and (2 * with_calls < total or total_ms >= _OPEN_ENDED_MS * total)
+        if not may_be_overlap and binomial_tail_bound(chance, total, min(total, with_calls)) < _CALLING_P_VALUE:
             calling_routes.add(name)
     return calling_routes
+
+
+def _idle_ms(second: Second) -> int:
+    """Return for at least how long no request was unanswered in a second."""
+    return max(0, SECOND_MS - sum(route.total_ms + route.oldest_pending_ms for route in second.activity.routes))
 
 
 # ---- Under the faults
@@ -221,6 +251,14 @@ def find_outage(seconds: Sequence[Second], baselines: Baselines, tolerated_ms: i
         is_long = bool(bad_times_ms) and bad_times_ms[-1] - bad_times_ms[0] > tolerated_ms
         if is_long and _proves_failure(tallies, baselines.get(name, _NEW_ROUTE)):
             return _summarize(name, tallies)
+    return None
+
+
+def find_mostly_bad_route(seconds: Sequence[Second], baselines: Baselines) -> str | None:
+    """Return a route most of whose requests were bad, however few they were, or None."""
+    for name, tallies in _tally_routes(seconds, baselines).items():
+        if 2 * sum(tally.bad for tally in tallies) > sum(tally.total for tally in tallies):
+            return name
     return None
 
 
@@ -254,7 +292,7 @@ def find_hang(seconds: Sequence[Second], baselines: Baselines) -> Evidence | Non
             continue
         for route in second.activity.routes:
             usual = baselines.get(route.route, _NEW_ROUTE)
-            if route.oldest_pending_ms < HANG_MS or not usual.worked or usual.usual_ms >= _OPEN_ENDED_MS:
+            if route.oldest_pending_ms < HANG_MS or not usual.worked or usual.may_wait:
                 continue
             began_ms = second.end_ms - route.oldest_pending_ms
             if is_observed(seconds, began_ms, second.end_ms, completely=True):

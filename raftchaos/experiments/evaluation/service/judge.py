@@ -329,6 +329,8 @@ def _describe_exposure(
     """Return the strongest claim that the records support about a service that has recovered without a failure."""
     if not (steps and exposed):
         return Evidence(ServiceCause.STILL_OBSERVING)
+    if route := _route_that_may_need_dependency(exposed, steps, baseline, expectations):
+        return Evidence(ServiceCause.TOO_FEW_REQUESTS, route)
     if harm := processes.find_exit(exposed, baseline.processes) or answers.find_bad_answers(exposed, baseline.routes):
         return harm
     if not is_observed(seconds, steps[0].start_ms, exposed[-1].end_ms, completely=False):
@@ -344,9 +346,10 @@ def _describe_exposure(
     requests = Counter()
     for second in exposed:
         requests.update({route.route: route.good for route in second.activity.routes if route.good})
-    has_clients = any(
-        link.role is LinkRole.CLIENTS and link.messages for each in exposed for link in each.activity.links
-    )
+    client_links = [link for each in exposed for link in each.activity.links if link.role is LinkRole.CLIENTS]
+    has_clients = any(link.messages for link in client_links)
+    if expectations.has_checks_under_faults and any(link.messages and not link.is_http for link in client_links):
+        must_keep_answering = False  # The other probes judge the answers that this one cannot read.
     has_worked = baseline.work.has_work and not set(baseline.work.faulted_kinds).isdisjoint(
         work.running_kinds(seconds, baseline.work, steps[-1].start_ms)
     )
@@ -359,6 +362,19 @@ def _describe_exposure(
         route, _ = requests.most_common(1)[0]
         return Evidence(ServiceCause.FAULT_NOT_MET, route, total=requests.total())
     return Evidence(ServiceCause.ANSWERS_UNREADABLE if has_worked and has_clients else ServiceCause.NO_TRAFFIC)
+
+
+def _route_that_may_need_dependency(
+    exposed: Sequence[Second], steps: Sequence[FaultPeriod], baseline: _Baseline, expectations: Expectations
+) -> str | None:
+    """Return a route that had to stay good and did not, but that was too rare to prove a failure."""
+    if expectations.tolerated_outage_ms is None:
+        return None
+    for fault in steps:
+        after_tolerance = between(exposed, fault.start_ms + expectations.tolerated_outage_ms + SECOND_MS, fault.end_ms)
+        if route := answers.find_mostly_bad_route(after_tolerance, baseline.routes):
+            return route
+    return None
 
 
 def _requests_that_met_faults(

@@ -72,6 +72,8 @@ class Expectations(NamedTuple):
     """The time that the service gets under the latest fault with `until: recovered`."""
     tolerated_outage_ms: int | None = None
     """For how long answers may be bad under the faults, or None if they need not stay good."""
+    has_checks_under_faults: bool = False
+    """Whether pages or objectives of the experiment must stay good under the faults, too."""
     keeps_received_sizes: bool = True
     """False if a redirect leads the calls through a proxy, which may join or split the dependency's messages."""
     keeps_sent_sizes: bool = True

@@ -9,6 +9,7 @@ separates it from the chance variation of real traffic.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -54,6 +55,10 @@ _RESUBSCRIPTION_MS: Final = 3000
 """The time after a fault in which a subscriber would miss the last messages before a pause, as it is reconnecting."""
 _UNACKNOWLEDGED_MS: Final = 1000
 """A connection whose data has not been acknowledged for this long is dead."""
+_FIRST_WRITE_MS: Final = 30_000
+"""How long to wait for a write on a connection that has become read-only. Until then, the service looks well."""
+_ERROR_WINDOW_MS: Final = 20_000
+"""The time at the start of that fault, and the one before the present, in both of which its errors have to show."""
 
 
 class Link(NamedTuple):
@@ -120,6 +125,8 @@ class WorkBaseline(NamedTuple):
     """The links on which the service receives only what it has asked for."""
     connections: int
     """The least number of open connections to the dependency."""
+    serves_requests: bool
+    """Whether requests call the dependency, so that their answers show its errors."""
 
     @property
     def has_steady_work(self) -> bool:
@@ -190,7 +197,15 @@ def learn_work(
         and _count(traffic.get(Stream(stream.link, is_sent=False), ())) <= _MAX_REPLIES_PER_REQUEST * _count(sent) + 1
     )
     connections = min(second.link().open_connections for second in baseline[-3:])
-    return WorkBaseline(start_ms, first_fault_ms, tuple(kinds), tuple(faulted_kinds), polled_links, connections)
+    return WorkBaseline(
+        start_ms=start_ms,
+        first_fault_ms=first_fault_ms,
+        kinds=tuple(kinds),
+        faulted_kinds=tuple(faulted_kinds),
+        polled_links=polled_links,
+        connections=connections,
+        serves_requests=serves_requests,
+    )
 
 
 def _learn_kinds(
@@ -276,6 +291,12 @@ def judge_recovery(
     # A pool may find its dead connections one by one, so only a long wait on one of them proves anything.
     if waiting_ms >= silence_ms:
         return Recovery(Evidence(ServiceCause.KEPT_DEAD_CONNECTIONS, duration_ms=now_ms - since_ms))
+    is_refused = is_under_fault and fault.kind is PeriodKind.OLD_CONNECTIONS_REFUSING and not usual.only_listens
+    if is_refused and holds_old_connections(seconds[-1], fault):
+        if now_ms - since_ms < min(_FIRST_WRITE_MS, silence_ms / 2):
+            return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
+        if not usual.serves_requests and _keeps_getting_errors(seconds, fault.start_ms):
+            return Recovery(Evidence(ServiceCause.KEPT_DEAD_CONNECTIONS, duration_ms=now_ms - since_ms))
     dead_connection = Evidence(ServiceCause.STILL_OBSERVING) if waiting_ms >= _UNACKNOWLEDGED_MS else None
 
     # The first second may still hold what was under way when the fault ended.
@@ -301,6 +322,25 @@ def judge_recovery(
         cause = state.failure_cause()
     main_kind = max(state.stopped or missing, key=lambda kind: (kind.stream.link == _DEPENDENCY, kind.typical_class))
     return Recovery(Evidence(cause, _label(main_kind), duration_ms=now_ms - since_ms))
+
+
+def _keeps_getting_errors(seconds: Sequence[Second], start_ms: int) -> bool:
+    """Return whether replies of one size began with a fault, and still come. To the kinds, errors look like work."""
+
+    def received_classes(after_ms: int, until_ms: int) -> Counter[int]:
+        """Count the seconds with each size that is too large for an empty reply."""
+        return Counter(
+            messages.size_class
+            for second in between(seconds, after_ms, until_ms)
+            for messages in second.link().messages
+            if not (messages.is_sent or messages.in_handshake) and messages.size_class > _ENCRYPTED_PING_CLASS
+        )
+
+    now_ms = seconds[-1].end_ms
+    usual_classes = received_classes(0, start_ms - SECOND_MS)
+    new_classes = received_classes(start_ms, start_ms + _ERROR_WINDOW_MS).keys() - usual_classes.keys()
+    recent_classes = received_classes(now_ms - _ERROR_WINDOW_MS, now_ms)
+    return any(recent_classes[number] >= _RESUMED_SLOTS for number in new_classes)
 
 
 def holds_old_connections(second: Second, fault: FaultPeriod) -> bool:

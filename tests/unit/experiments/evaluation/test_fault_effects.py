@@ -83,6 +83,26 @@ def test_errors_apply_unless_no_call_can_get_them(effect: dict[str, int], only_l
     assert not inapplicable_steps(progress, None)
 
 
+@pytest.mark.parametrize(
+    ("effect", "is_gap"),
+    [
+        pytest.param({"affected": 0, "unmatched": 40}, False, id="it only reads"),
+        pytest.param({"affected": 0, "unmatched": 40, "possible_write": 1}, True, id="it may have written"),
+        pytest.param(NO_TRAFFIC, True, id="it is idle"),
+    ],
+)
+def test_a_failover_needs_no_read_only_step_without_writes(effect: dict[str, int], is_gap: bool) -> None:
+    demotion = ResolvedFault("redis_error", {"onlyOpenConnections": True}, is_redirected=True, until_recovered=True)
+    steps = step("silent"), step("read-only", faults=(demotion,))
+    task = Task("t", orchestration("parallel", *steps), ("a",), 1, 1, 1)
+    runs = [
+        Run(RunId("t", 1, index, "a", 1), RunStatus.SUCCEEDED, "a", effects=(step_effect,))
+        for index, step_effect in enumerate((ONE_CONNECTION, effect))
+    ]
+    finding = ServiceFinding("shop", ServiceResult.SURVIVED, ServiceCause.REQUESTS_WELL)
+    assert (missing_evidence(Progress(task, runs), finding) is not None) == is_gap
+
+
 @pytest.mark.parametrize(("lost_ms", "restarts", "is_gap"), [(14_000, 1, False), (14_000, 0, True), (5000, 1, True)])
 def test_a_step_may_end_while_an_observed_service_restarts(lost_ms: int, restarts: int, is_gap: bool) -> None:
     task = Task("t", orchestration("parallel", step("down", 15, faults=(REFUSAL,))), ("a",), 1, 1, 1)

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64, pack
@@ -105,10 +106,22 @@ TLS_SERVER = activity(CALLS, link((900,), (300,), **TLS_CLIENTS))
 POOL = activity(page(), CALLS, processes=3)
 SMALLER_POOL = activity(page(), CALLS, processes=2)
 FAILOVER = PeriodKind.OLD_CONNECTIONS_DEAD
+READ_ONLY = PeriodKind.OLD_CONNECTIONS_REFUSING
+PROXIED = {"keeps_received_sizes": False}
+DECLINING = activity(page(declined=2), CALLS)
+POLL = page("GET /events", good=0, with_calls=0, total_ms=0, slowest_ms=0, pending=1, oldest_pending_ms=9000)
+CACHED_BESIDE_A_POLL = activity(page(good=10, with_calls=1), POLL, CALLS)
+CHAT = activity(page("GET /events", good=1, with_calls=0, total_ms=900, slowest_ms=900), link(received=(80,)))
+RARE_ERROR = activity(page(), page("POST /orders", good=0, with_calls=1, server_errors=1), CALLS)
+RARE_SUCCESS = activity(page(), page("POST /orders", good=1, with_calls=1), CALLS)
 
 
 def worker_exit(status: int | None) -> Phase:
     return switch(activity(page(), CALLS, processes=2, ended=exited(status, is_main=False)), 1, SMALLER_POOL)
+
+
+def quiet_chat(age: int) -> ServiceActivity:
+    return activity(replace(POLL, oldest_pending_ms=1000 * (age + 1)), link())
 
 
 def stuck_call(age: int) -> ServiceActivity:
@@ -126,6 +139,11 @@ FAILURES = {
     "a call has no timeout": (Sample(SHOP, waiting(link()), SHOP, 20), Cause.REQUESTS_HUNG),
     "an optional dependency is needed": (
         Sample(SHOP, FAILING_SHOP, SHOP, 15, expectations=OPTIONAL),
+        Cause.ANSWERS_FAILED,
+    ),
+    "every client is turned away": (Sample(SHOP, DECLINING, DECLINING), Cause.STILL_FAILING),
+    "clients are turned away without an optional dependency": (
+        Sample(SHOP, DECLINING, SHOP, 15, expectations=OPTIONAL),
         Cause.ANSWERS_FAILED,
     ),
     "an optional dependency is waited for": (Sample(SHOP, LATE, SHOP, 15, expectations=OPTIONAL), Cause.ANSWERS_LATE),
@@ -160,6 +178,10 @@ FAILURES = {
         Sample(SHOP, stuck_call, SHOP, 130, FAILOVER),
         Cause.KEPT_DEAD_CONNECTIONS,
     ),
+    "a worker keeps a read-only connection": (
+        Sample(WORKER, activity(link((30,), (56, 200), **OLD)), WORKER, 130, READ_ONLY, PROXIED),
+        Cause.KEPT_DEAD_CONNECTIONS,
+    ),
     "a pool keeps read-only connections": (
         Sample(
             SHOP,
@@ -192,6 +214,17 @@ SOUND = {
         Sample(SHOP, SHOP, activity(page(), page("GET /new", good=0, server_errors=1), CALLS)),
         Cause.TOO_FEW_REQUESTS,
     ),
+    "clients are turned away meanwhile": (Sample(SHOP, DECLINING, SHOP, 15), Cause.ANSWERS_FAILED),
+    "a route always redirects": (Sample(DECLINING, DECLINING, DECLINING, 15), Cause.REQUESTS_WELL),
+    "some clients ask for what does not exist": (
+        Sample(SHOP, every(3, DECLINING, SHOP), SHOP, 65, expectations=OPTIONAL),
+        Cause.ANSWERS_FAILED,
+    ),
+    "a long poll gets no events": (Sample(CHAT, quiet_chat, CHAT, 20), Cause.ANSWERS_LATE),
+    "a rare route may need the optional dependency": (
+        Sample(SHOP, every(10, RARE_ERROR, SHOP), every(10, RARE_SUCCESS, SHOP), 65, expectations=OPTIONAL),
+        Cause.TOO_FEW_REQUESTS,
+    ),
     "the clients leave": (Sample(SHOP, FAILING_SHOP, activity()), Cause.TOO_FEW_REQUESTS),
     # Evidence for "survived"
     "the page is cached": (Sample(CACHED, CACHED, CACHED, 15), Cause.FAULT_NOT_MET),
@@ -203,12 +236,24 @@ SOUND = {
         ),
         Cause.FAULT_NOT_MET,
     ),
+    "a long poll hides the calls of a thread": (
+        Sample(*[CACHED_BESIDE_A_POLL] * 3, fault_seconds=15, expectations=OPTIONAL),
+        Cause.FAULT_NOT_MET,
+    ),
+    "a busy service calls for each request": (
+        Sample(*[activity(page(good=500, with_calls=500, total_ms=5000), CALLS)] * 3, fault_seconds=15),
+        Cause.REQUESTS_WELL,
+    ),
     "no request comes during the fault": (Sample(SHOP, activity(), SHOP, 15), Cause.FAULT_NOT_MET),
     "nothing happens": (Sample(CONNECTED, CONNECTED, CONNECTED), Cause.NO_TRAFFIC),
     "there are only heartbeats": (Sample(HEARTBEATS, RECONNECTING, HEARTBEATS), Cause.NO_TRAFFIC),
     "encrypted answers had to stay good": (
         Sample(TLS_SERVER, TLS_SERVER, TLS_SERVER, 15, expectations=OPTIONAL),
         Cause.ANSWERS_UNREADABLE,
+    ),
+    "pages check the encrypted answers": (
+        Sample(TLS_SERVER, TLS_SERVER, TLS_SERVER, 15, expectations={**OPTIONAL, "has_checks_under_faults": True}),
+        Cause.WORK_RESUMED,
     ),
     # Processes
     "a supervisor restarts a worker": (Sample(WORKER, restart(), WORKER), Cause.RESTARTED),
@@ -264,6 +309,17 @@ SOUND = {
         Sample(SUBSCRIBER, switch(activity(link(**OLD)), 89, SUBSCRIBER), SUBSCRIBER, 95, FAILOVER),
         Cause.WORK_RESUMED,
     ),
+    "a worker keeps only an idle read-only connection": (
+        Sample(
+            WORKER,
+            switch(activity(link((30,), (56,), **OLD)), 4, activity(link((30,), (200,), **OLD))),
+            WORKER,
+            35,
+            READ_ONLY,
+            PROXIED,
+        ),
+        Cause.WORK_RESUMED,
+    ),
     "a timeout of a minute notices": (
         Sample(SHOP, lambda age: stuck_call(age) if age < 60 else SHOP, SHOP, 65, FAILOVER),
         Cause.REQUESTS_WELL,
@@ -299,6 +355,14 @@ def test_an_idle_pool_has_not_recovered_from_a_failover_that_it_has_not_met() ->
     seconds = records((CONNECTED, BASELINE_SECONDS + 20))
     fault = FaultPeriod("failover", 1000 * BASELINE_SECONDS, MAX_INT64, FAILOVER)
     assert judge_service(seconds, [fault], Expectations("shop", "redis")).objection is not None
+
+
+@pytest.mark.parametrize(("connection", "needed_seconds"), [({}, 4), (OLD, 30)])
+def test_a_read_only_connection_gets_time_for_a_write(connection: dict[str, int], needed_seconds: int) -> None:
+    fault = FaultPeriod("failover", 1000 * BASELINE_SECONDS, MAX_INT64, READ_ONLY)
+    seconds = records((activity(page(), link((40,), (60,), **connection)), BASELINE_SECONDS + needed_seconds))
+    assert judge_service(seconds[:-1], [fault], Expectations("shop", "redis")).objection is not None
+    assert judge_service(seconds, [fault], Expectations("shop", "redis")).objection is None
 
 
 def test_a_gap_in_the_records_rules_out_a_survival() -> None:

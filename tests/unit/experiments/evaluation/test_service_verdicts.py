@@ -17,6 +17,7 @@ from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
 from tests.support.core.state_machine_driver import (
+    CAPABILITIES,
     PROBE_FAILED,
     PROBE_PASSED,
     START_MS,
@@ -116,6 +117,20 @@ def test_the_next_fault_waits_for_the_work_to_resume() -> None:
     driver = ObservedDriver(behaves(WORKER, RECONNECTING, activity(link())), step("one", 3), step("two", 3))
     assert outcome(driver.finish("t")) == ("failed", ServiceCause.WORK_STOPPED)
     assert len(driver.activated_runs) == 1
+
+
+def test_a_breach_does_not_end_the_wait_for_a_restarted_dependency() -> None:
+    restart = step("restarts", 40, faults=(ResolvedFault("process_restart", {"dependency": "redis"}, one_shot=True),))
+    driver = StateMachineDriver(nodes=1, check_all=False)
+    driver.nodes["n1"].incarnation += 1
+    driver.must(driver.registration("n1", capabilities=[*CAPABILITIES, "process_restart"]))
+    driver.accept("t", orchestration("parallel", restart, steady_state=(probe(),)))
+    driver.until(lambda: fault_seconds(driver) is not None)
+    driver.answers["answers"] = PROBE_FAILED
+    driver.pass_time(35)
+    assert fault_seconds(driver) is not None
+    driver.answers["answers"] = PROBE_PASSED
+    assert driver.finish("t").verdict == "failed"
 
 
 def test_a_failure_stands_although_the_fault_reports_no_effect() -> None:

@@ -121,7 +121,7 @@ def test_a_failover_without_an_open_connection_is_neither_survived_nor_failed() 
 )
 def test_errors_that_do_not_apply_are_named_as_unchecked(verdict: Verdict, outcome: CellOutcome) -> None:
     report = recovered(verdict, None, RESUMED)
-    task = replace(report.task, reasons=(reason_view(ErrorsDoNotApply("redis_error", "errors", is_encrypted=True)),))
+    task = replace(report.task, reasons=(reason_view(ErrorsDoNotApply("redis_error", "errors", "encrypts")),))
     cell = judge_cell(DOWN, replace(report, task=task))
     assert (cell.outcome, text.remark_on(cell)) == (outcome, None)
     assert any("encrypts its calls" in note for note in text.matrix_table([cell]).notes)
