@@ -365,7 +365,7 @@ def _describe_exposure(
 
 
 def _route_that_may_need_dependency(
-    exposed: Sequence[Second], steps: Sequence[FaultPeriod], baseline: _Baseline, expectations: Expectations
+    exposed: Sequence[Second], steps: Sequence[FaultPeriod], baseline: Baseline, expectations: Expectations
 ) -> str | None:
     """Return a route that had to stay good and did not, but that was too rare to prove a failure."""
     if expectations.tolerated_outage_ms is None:
