@@ -22,6 +22,7 @@ from raftchaos.common.errors import NotFound
 from raftchaos.experiments.report.matrix.cells import build_matrix, judge_cell
 from raftchaos.experiments.results.dependency_matrix import CellPosition, FaultKind, MatrixCell, PastResult
 from raftchaos.experiments.results.report import TaskReport
+from raftchaos.experiments.state.cells import CellDefinition
 from raftchaos.experiments.validation.cell import DIGEST_ANNOTATION, RUN_ANNOTATION, acceptance_in
 
 if TYPE_CHECKING:
@@ -110,7 +111,8 @@ class MatrixRun:
             running.task
             for running in matrix.running
             if any(
-                identity.environment == running.environment and _overlap(identity.position, running.position)
+                identity.environment == running.environment
+                and _definition(identity.position).overlaps(_definition(running.position))
                 for identity in identities
             )
         ]
@@ -192,9 +194,8 @@ def affected_services(broken_service: str, positions: Collection[CellPosition]) 
     return affected
 
 
-def _overlap(first: CellPosition, second: CellPosition) -> bool:
-    common_names = {first.service, first.dependency} & {second.service, second.dependency}
-    return bool(common_names - {None})
+def _definition(position: CellPosition) -> CellDefinition:
+    return CellDefinition(position.service, position.dependency, position.fault)
 
 
 def _plan_cell(experiment: Document, position: CellPosition, documents: Sequence[Document]) -> _PlannedCell:

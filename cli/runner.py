@@ -360,10 +360,7 @@ async def _run_in_turn(
     for experiment in matrix.ordered(experiments):
         if experiment.name in resumed_names or matrix.is_blocked(experiment.name):
             continue
-        await _wait_for_overlapping_tasks(client, [experiment.name], options)
-        run_experiment = partial(
-            _run_group, client, [matrix.stamped(experiment)], documents, options, finished, reports
-        )
+        run_experiment = partial(_run_alone, client, matrix.stamped(experiment), documents, options, finished, reports)
         try:
             await (repeat_while_too_slow(run_experiment) if matrix.has_table else run_experiment())
         except (Refused, NotFound) as error:
@@ -374,6 +371,24 @@ async def _run_in_turn(
         matrix.note_report(reports[experiment.name])
     if refusals and not finished:
         raise refusals[0]
+
+
+async def _run_alone(
+    client: Client,
+    experiment: Document,
+    documents: Sequence[Document],
+    options: WaitOptions,
+    finished: list[TaskView],
+    reports: dict[str, TaskReport | MissingReport],
+) -> None:
+    """Run an experiment once no overlapping cell is running. The cluster refuses it if another run was quicker."""
+    while True:
+        await _wait_for_overlapping_tasks(client, [experiment.name], options)
+        try:
+            return await _run_group(client, [experiment], documents, options, finished, reports)
+        except Refused as error:
+            if isinstance(error, Halted) or not await options.matrix.refresh(client, [experiment.name]):
+                raise
 
 
 async def _wait_for_overlapping_tasks(client: Client, experiments: Sequence[str], options: WaitOptions) -> None:

@@ -38,6 +38,10 @@ class CellDefinition(Record, frozen=True, array_like=True):
     source_digest: _Text | None = None
     """A hash of the documents that this run has read. `run --resume` repeats an experiment that was edited since."""
 
+    def overlaps(self, other: CellDefinition) -> bool:
+        """Return whether two cells have a service or a dependency in common, so that they must not run at once."""
+        return bool({self.service, self.dependency} & {other.service, other.dependency} - {None})
+
 
 class CellResult(Record, frozen=True, array_like=True):
     """The result of one task for its cell."""

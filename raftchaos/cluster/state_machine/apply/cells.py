@@ -13,7 +13,28 @@ from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common.records.record import pack
 from raftchaos.experiments.state.cells import MAX_CELLS_BYTES, StoredCell
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.experiments.state.tasks import Task
+
+
+def check_overlap(transaction: Transaction, experiment: ResolvedOrchestration) -> CommandResult | None:
+    """Return a refusal if an experiment's cell overlaps that of a task which has begun, and otherwise None.
+
+    Holding the task back would not do, because its probes would take the other's faults for their baseline.
+    """
+    if experiment.cell is None:
+        return None
+    for task in sorted(transaction.tasks.values(), key=lambda task: task.id):
+        other = task.orchestration
+        may_disturb = task.status is not TaskStatus.AWAITING_APPROVAL and other.environment == experiment.environment
+        if may_disturb and other.cell is not None and other.cell.overlaps(experiment.cell):
+            return results.refuse(
+                results.REFUSED,
+                f"the task {task.id} is testing the same service or dependency",
+                hint="try again when it has ended; `raftchaos run --wait` waits for that",
+            )
+    return None
 
 
 def note_finished_task(transaction: Transaction, task: Task) -> None:

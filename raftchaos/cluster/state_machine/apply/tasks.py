@@ -85,6 +85,8 @@ def submit_task(
     task = replace(task, leader_at_submission=leader)
     if orchestration.require_approval and task.targets:
         task = replace(task, status=TaskStatus.AWAITING_APPROVAL)
+    elif overlap_refusal := cells.check_overlap(transaction, orchestration):
+        return overlap_refusal
     transaction.tasks.put(task.id, task)
     data = {
         "name": orchestration.name,
@@ -116,6 +118,8 @@ def approve_task(transaction: Transaction, command: commands.ApproveTask) -> Com
         )
     if freeze_refusal := admission.check_freezes(transaction.base, transaction.context.wall_ms):
         return freeze_refusal
+    if overlap_refusal := cells.check_overlap(transaction, task.orchestration):
+        return overlap_refusal
     now_ms = transaction.context.wall_ms
     # The time spent waiting for approval does not count toward the deadline.
     deadline_ms = now_ms + int(task.orchestration.deadline_seconds * 1000)

@@ -59,6 +59,20 @@ def test_a_cell_takes_one_result_and_only_that_of_its_latest_task() -> None:
     assert_refused(driver.do(c.RecordCellResult(driver.state.term, "t1", failed)), "conflict")
 
 
+def test_cells_with_a_common_service_or_dependency_never_run_at_once() -> None:
+    driver = StateMachineDriver(1)
+    driver.accept("running", orchestration(cell=DOWN))
+    for service, dependency in (("mail", "db"), ("shop", None), ("web", "shop"), ("db", "disk")):
+        experiment = orchestration(cell=CellDefinition(service, dependency, "slow"))
+        assert_refused(driver.do(c.SubmitTask("overlapping", experiment)), "refused")
+    driver.accept("unrelated", orchestration(cell=CellDefinition("mail", None, "down")))
+    driver.accept("also-unrelated", orchestration(cell=CellDefinition("web", None, "down")))
+    driver.accept("unapproved", orchestration(cell=DOWN, require_approval=True))
+    assert_refused(driver.do(c.ApproveTask("unapproved"), by="ann"), "refused")
+    driver.finish("running")
+    assert driver.do(c.ApproveTask("unapproved"), by="ann")["ok"]
+
+
 def test_a_task_outside_of_a_run_keeps_the_trace_of_that_run() -> None:
     driver = StateMachineDriver(1)
     run_task(driver, "t1", replace(DOWN, run_started_ms=7, source_digest="abc", acceptance="known"))
