@@ -9,6 +9,7 @@ all that `--resume` needs, so it also works on another machine.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
 import time
@@ -20,7 +21,7 @@ from msgspec.structs import replace
 from raftchaos.cli.files import matrix_positions, scenarios_of
 from raftchaos.common.errors import NotFound
 from raftchaos.experiments.report.matrix.cells import build_matrix, judge_cell
-from raftchaos.experiments.results.dependency_matrix import CellPosition, FaultKind, MatrixCell, PastResult
+from raftchaos.experiments.results.dependency_matrix import CellFinding, CellPosition, FaultKind, MatrixCell, PastResult
 from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.state.cells import CellDefinition
 from raftchaos.experiments.validation.cell import DIGEST_ANNOTATION, RUN_ANNOTATION, acceptance_in
@@ -117,26 +118,45 @@ class MatrixRun:
             )
         ]
 
-    async def resume(self, client: Client, *, anomalies: bool) -> list[TaskReport] | None:
+    async def resume(self, client: Client, repaired: Collection[str], *, anomalies: bool) -> list[TaskReport] | None:
         """Adopt the latest run of these cells, and return the reports that still count. Without a run, return None.
 
-        A report counts if its cell has passed or failed, and its file has not changed. Call `refresh` first.
+        Call `refresh` first. `repaired` names the broken services that the user has repaired since.
         """
         start_times_ms = [view.run_started_ms for view in self._stored.values() if view.run_started_ms is not None]
         if not start_times_ms:
             return None
         self.started_ms = max(start_times_ms)
-        reports = []
+        reports = {}
         for name, view in self._stored.items():
-            if view.run_started_ms != self.started_ms or view.source_digest != self._planned[name].digest:
-                continue
-            try:
-                report = await client.report(view.task, anomalies=anomalies, moved_metrics=False)
-            except NotFound:  # The task is no longer in the history.
-                continue
-            if judge_cell(view.position, report).is_conclusive:
-                reports.append(report)
-        return reports
+            if view.run_started_ms == self.started_ms:
+                with contextlib.suppress(NotFound):  # The task is no longer in the history.
+                    reports[name] = await client.report(view.task, anomalies=anomalies, moved_metrics=False)
+        edited = [name for name in reports if self._stored[name].source_digest != self._planned[name].digest]
+        return self.adopt(reports.values(), edited, repaired)
+
+    def adopt(
+        self, reports: Collection[TaskReport], edited: Collection[str], repaired: Collection[str]
+    ) -> list[TaskReport]:
+        """Block what was blocked when a run stopped, and return those of its reports that still count.
+
+        A report counts if its file is not among the `edited`, and its cell has passed, failed or is blocked. Only the
+        user knows whether a service was repaired, since a new baseline would take a dead worker's silence for normal.
+        """
+        cells = [judge_cell(self.positions[report.task.name], report) for report in reports]
+        # If a later experiment has run on the same service, the user had repaired it by then.
+        in_order = sorted(reports, key=lambda report: report.task.ended_ms)
+        latest_reports = {self.positions[report.task.name].service: report for report in in_order}
+        for report, cell in zip(reports, cells, strict=True):
+            # An experiment that found its service broken is repeated, and would notice that again.
+            needs_repair = cell.broken_service not in repaired and cell.finding is not CellFinding.UNHEALTHY_BEFORE
+            if needs_repair and report is latest_reports[cell.position.service]:
+                self.note_report(report)
+        return [
+            report
+            for report, cell in zip(reports, cells, strict=True)
+            if cell.experiment not in edited and (cell.is_conclusive or self.is_blocked(cell.experiment))
+        ]
 
     def note_report(self, report: TaskReport | MissingReport) -> None:
         """If an experiment has left a service broken, block the experiments of that service and of its callers."""

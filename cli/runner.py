@@ -265,6 +265,8 @@ class WaitOptions(NamedTuple):
     """The experiments that have a cell in the dependency matrix."""
     resume: bool
     """Whether the cells keep the results that the latest run has reached."""
+    repaired: tuple[str, ...]
+    """The services that this run has left broken, and that the user has repaired since."""
 
     def table_cells(self, reports: Iterable[TaskReport | MissingReport]) -> list[MatrixCell]:
         """Return the cells of the run's table, or none if it has no table."""
@@ -332,7 +334,7 @@ async def _resume(
     """Add the results that the latest run has reached to `finished` and `reports`."""
     matrix = options.matrix
     await _wait_for_overlapping_tasks(client, list(matrix.positions), options)  # One may have outlived its command.
-    kept_reports = await matrix.resume(client, anomalies=bool(options.reports))
+    kept_reports = await matrix.resume(client, options.repaired, anomalies=bool(options.reports))
     if kept_reports is None:
         print_note("The cluster knows no earlier run of these experiments, so all of them run.")
         return

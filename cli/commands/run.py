@@ -69,6 +69,12 @@ With several tasks, the command returns the worst of their codes.
     is_flag=True,
     help="Continue the latest run of a table: skip the unchanged experiments that passed or failed in it.",
 )
+@click.option(
+    "--repaired",
+    multiple=True,
+    metavar="NAME",
+    help="With --resume: a service that the run has left broken works again. May be given several times.",
+)
 @click.option("--dry-run", is_flag=True, help="Only show which nodes and runs would be affected.")
 @client_options
 def command(
@@ -81,6 +87,7 @@ def command(
     reports: tuple[Path, ...],
     parallel: bool,
     resume: bool,
+    repaired: tuple[str, ...],
     dry_run: bool,
     peers: str,
     output: str,
@@ -114,7 +121,7 @@ def command(
     scheduled_experiments = [document for document in experiments if document.data["spec"].get("schedule") is not None]
     immediate_experiments = [document for document in experiments if document not in scheduled_experiments]
     matrix_run = MatrixRun(immediate_experiments, documents)
-    _check_matrix_options(matrix_run, parallel=parallel, resume=resume)
+    _check_matrix_options(matrix_run, repaired, parallel=parallel, resume=resume)
     check_reports(reports, len(immediate_experiments), has_matrix=matrix_run.has_table)
     # The peer of the application's project holds the secrets that the application refers to.
     peers = _choose_peers(peers, files if application is None else [application], experiments, scheduled_experiments)
@@ -147,7 +154,7 @@ def command(
         )
         show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))
         return 0
-    wait_options = WaitOptions(timeout, keep_running, parallel, reports, matrix_run, resume)
+    wait_options = WaitOptions(timeout, keep_running, parallel, reports, matrix_run, resume, repaired)
     return _run_and_show(experiments, documents, wait_options, peers, output)
 
 
@@ -211,7 +218,9 @@ def run_exit_code(tasks: Sequence[TaskView], cells: Sequence[MatrixCell]) -> int
     return max(codes, key=EXIT_CODES_BY_SEVERITY.index)
 
 
-def _check_matrix_options(matrix_run: MatrixRun, *, parallel: bool, resume: bool) -> None:
+def _check_matrix_options(matrix_run: MatrixRun, repaired: Sequence[str], *, parallel: bool, resume: bool) -> None:
+    if repaired and not resume:
+        raise UsageError("--repaired applies only to a run that is continued", hint="add --resume")
     if parallel and matrix_run.has_table:
         raise UsageError(
             "the experiments of a table cannot run in parallel, because the faults of one would spoil the others",

@@ -76,6 +76,26 @@ def test_a_broken_service_blocks_itself_and_its_callers_but_no_other() -> None:
     assert "api may still be broken, so 4 of" in " ".join(text.matrix_table(run.cells([report])).notes)
 
 
+@pytest.mark.parametrize(
+    ("edited", "repaired", "is_blocked"), [((), (), True), (["api-db-down"], (), True), ((), ["api"], False)]
+)
+def test_a_resumed_run_skips_a_broken_service_until_it_is_repaired(
+    edited: list[str], repaired: list[str], is_blocked: bool
+) -> None:
+    run = matrix_run(*map(experiment, ["api-db-down", "api-db-slow", "mail-db-slow"]))
+    report = broken_report("api-db-down")
+    assert run.adopt([report], edited, repaired) == ([] if edited else [report])
+    assert (run.is_blocked("api-db-slow"), run.is_blocked("mail-db-slow")) == (is_blocked, False)
+
+
+def test_a_repair_need_not_be_stated_twice() -> None:
+    run = matrix_run(*map(experiment, ["api-db-down", "api-db-slow", "api-db-errors"]))
+    broken = broken_report("api-db-down")
+    later_task = replace(broken.task, name="api-db-slow", ended_ms=broken.task.ended_ms + 1, verdict=Verdict.PASSED)
+    run.adopt([broken, replace(broken, task=later_task)], (), ())
+    assert not run.is_blocked("api-db-errors")
+
+
 def test_a_dependency_that_stays_down_blocks_all_its_callers() -> None:
     names = ["api-db-restart", "api-mq-restart", "mail-db-restart", "db-s3-restart", "cron-mq-restart"]
     run = matrix_run(*map(experiment, names))

@@ -31,7 +31,7 @@ def history_notes(cells: Sequence[MatrixCell], labels: Mapping[CellOutcome, str]
     for service, count in Counter(cell.blocked_by for cell in cells if cell.blocked_by is not None).items():
         notes.append(
             f"{service} may still be broken, so {count} of the experiments on it and its callers did not run. "
-            "Check or restart it, and repeat the command with --resume."
+            f"Check or restart it, and repeat the command with --resume --repaired {service}."
         )
     return notes
 
