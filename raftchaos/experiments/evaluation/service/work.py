@@ -26,7 +26,7 @@ from raftchaos.experiments.evaluation.service.records import (
     is_observed,
 )
 from raftchaos.experiments.reasons.service import ServiceCause
-from raftchaos.probes.results.service_activity import LinkRole, size_class, smallest_size
+from raftchaos.probes.results.service_activity import LinkRole, MessageCount, size_class, smallest_size
 
 _SLOT_MS: Final = 500
 _STEADY_SLOTS: Final = 8
@@ -78,16 +78,15 @@ class Stream(NamedTuple):
     is_sent: bool
 
 
-class _Messages(NamedTuple):
-    """The messages of one size class in one slot."""
+class _LinkSecond(NamedTuple):
+    """The messages of one link in one second, in both directions."""
 
-    slot_ms: int
-    size_class: int
-    number: int
-    in_handshake: bool
+    end_ms: int
+    messages: Sequence[MessageCount]
 
 
-_Traffic = Mapping[Stream, Sequence[_Messages]]
+_Traffic = Mapping[Link, Sequence[_LinkSecond]]
+"""A busy service has a thousand counts a second, and is judged on the leader's event loop, so they are not copied."""
 
 
 class Kind(NamedTuple):
@@ -97,19 +96,30 @@ class Kind(NamedTuple):
     size_classes: frozenset[int]
     includes_handshakes: bool
     """Whether the service connects for each call. Otherwise, a new connection's messages only look like work."""
-    typical_class: int
-    is_steady: bool
-    longest_gap_ms: int
+    typical_class: int = 0
+    is_steady: bool = False
+    longest_gap_ms: int = 0
     """The longest pause after which the kind came back."""
 
     def busy_slots(self, traffic: _Traffic) -> list[int]:
         """Return the starts of the slots in which this kind occurs, in order."""
-        slots = {
-            messages.slot_ms
-            for messages in traffic.get(self.stream, ())
-            if messages.size_class in self.size_classes and (self.includes_handshakes or not messages.in_handshake)
-        }
-        return sorted(slots)
+        slots = []
+        for end_ms, messages in traffic.get(self.stream.link, ()):
+            in_first_half = False
+            in_second_half = False
+            for counts in messages:
+                if counts.is_sent != self.stream.is_sent or counts.size_class not in self.size_classes:
+                    continue
+                if self.includes_handshakes or not counts.in_handshake:
+                    in_first_half |= counts.first_half > 0
+                    in_second_half |= counts.second_half > 0
+                    if in_first_half and in_second_half:
+                        break
+            if in_first_half:
+                slots.append(end_ms - SECOND_MS)
+            if in_second_half:
+                slots.append(end_ms - _SLOT_MS)
+        return sorted(set(slots))
 
 
 class WorkBaseline(NamedTuple):
@@ -147,26 +157,24 @@ class WorkBaseline(NamedTuple):
 
 
 def _traffic(seconds: Sequence[Second]) -> _Traffic:
-    """Return the messages of each stream. Plain HTTP with clients is left to the rules for answers."""
-    traffic: dict[Stream, list[_Messages]] = {}
+    """Return the messages of each link. Plain HTTP with clients is left to the rules for answers."""
+    traffic: dict[Link, list[_LinkSecond]] = {}
     http_links = set()
     for second in seconds:
         for activity in second.activity.links:
             link = Link(activity.role, activity.port)
             if activity.is_http:
                 http_links.add(link)
-                continue
-            streams = [traffic.setdefault(Stream(link, is_sent), []) for is_sent in (False, True)]
-            for counts in activity.messages:
-                for offset_ms, number in ((SECOND_MS, counts.first_half), (_SLOT_MS, counts.second_half)):
-                    if number:
-                        messages = _Messages(second.end_ms - offset_ms, counts.size_class, number, counts.in_handshake)
-                        streams[counts.is_sent].append(messages)
-    return {stream: messages for stream, messages in traffic.items() if messages and stream.link not in http_links}
+            traffic.setdefault(link, []).append(_LinkSecond(second.end_ms, activity.messages))
+    return {link: link_seconds for link, link_seconds in traffic.items() if link not in http_links}
 
 
-def _count(messages: Iterable[_Messages]) -> int:
-    return sum(each.number for each in messages)
+def _counts_of(stream: Stream, traffic: _Traffic) -> list[MessageCount]:
+    return [counts for _, messages in traffic[stream.link] for counts in messages if counts.is_sent == stream.is_sent]
+
+
+def _total(all_counts: Iterable[MessageCount]) -> int:
+    return sum(counts.first_half + counts.second_half for counts in all_counts)
 
 
 # ---- Before the faults
@@ -180,22 +188,18 @@ def learn_work(
     traffic = _traffic(baseline)
     kinds: list[Kind] = []
     faulted_kinds: list[Kind] = []
-    for stream, messages in traffic.items():
+    streams = [Stream(link, is_sent) for link in traffic for is_sent in (False, True)]
+    for stream in streams:
         is_faulted = stream.link == _DEPENDENCY or expectations.dependency is None
         keeps_sizes = expectations.keeps_sent_sizes if stream.is_sent else expectations.keeps_received_sizes
-        stream_kinds = _learn_kinds(stream, messages, start_ms, baseline[-1].end_ms, keeps_sizes or not is_faulted)
+        stream_kinds = _learn_kinds(stream, traffic, start_ms, baseline[-1].end_ms, keeps_sizes or not is_faulted)
         has_steady_work = any(kind.is_steady and kind.typical_class > _ENCRYPTED_PING_CLASS for kind in stream_kinds)
         if has_steady_work or serves_requests or not is_faulted:
             stream_kinds = [kind for kind in stream_kinds if kind.is_steady]
         kinds += stream_kinds
         if is_faulted:
             faulted_kinds += stream_kinds
-    polled_links = frozenset(
-        stream.link
-        for stream, sent in traffic.items()
-        if stream.is_sent
-        and _count(traffic.get(Stream(stream.link, is_sent=False), ())) <= _MAX_REPLIES_PER_REQUEST * _count(sent) + 1
-    )
+    polled_links = frozenset(link for link in traffic if _is_polled(link, traffic))
     connections = min(second.link().open_connections for second in baseline[-3:])
     return WorkBaseline(
         start_ms=start_ms,
@@ -208,31 +212,31 @@ def learn_work(
     )
 
 
-def _learn_kinds(
-    stream: Stream, messages: Sequence[_Messages], start_ms: int, end_ms: int, keeps_sizes: bool
-) -> list[Kind]:
+def _is_polled(link: Link, traffic: _Traffic) -> bool:
+    sent = _total(_counts_of(Stream(link, is_sent=True), traffic))
+    received = _total(_counts_of(Stream(link, is_sent=False), traffic))
+    return sent > 0 and received <= _MAX_REPLIES_PER_REQUEST * sent + 1
+
+
+def _learn_kinds(stream: Stream, traffic: _Traffic, start_ms: int, end_ms: int, keeps_sizes: bool) -> list[Kind]:
     """Return a kind for each steady band of sizes, and one for all other sizes if those recur."""
-    includes_handshakes = 2 * _count(each for each in messages if each.in_handshake) > _count(messages)
-    by_class: dict[int, list[int]] = {}
-    for each in messages:
-        if includes_handshakes or not each.in_handshake:
-            by_class.setdefault(each.size_class, []).append(each.slot_ms)
+    all_counts = _counts_of(stream, traffic)
+    includes_handshakes = 2 * _total(counts for counts in all_counts if counts.in_handshake) > _total(all_counts)
+    used_classes = {counts.size_class for counts in all_counts if includes_handshakes or not counts.in_handshake}
 
     def measure(size_classes: frozenset[int]) -> tuple[Kind, list[int]]:
-        seen_classes = sorted(size_classes & by_class.keys())
-        slots = sorted({slot_ms for number in seen_classes for slot_ms in by_class[number]})
+        seen_classes = sorted(size_classes & used_classes)
+        kind = Kind(stream, size_classes, includes_handshakes)
+        slots = kind.busy_slots(traffic)
         gaps_ms = [later - earlier for earlier, later in pairwise([start_ms, *slots, end_ms])]
-        kind = Kind(
-            stream=stream,
-            size_classes=size_classes,
-            includes_handshakes=includes_handshakes,
+        kind = kind._replace(
             typical_class=seen_classes[len(seen_classes) // 2] if seen_classes else 0,
             is_steady=len(slots) >= _STEADY_SLOTS and max(gaps_ms) * _GAPS_PER_BASELINE <= end_ms - start_ms,
             longest_gap_ms=max(gaps_ms[:-1], default=0),
         )
         return kind, slots
 
-    bands = _bands(by_class) if keeps_sizes else []
+    bands = _bands(used_classes) if keeps_sizes else []
     kinds = [kind for kind, _ in map(measure, bands) if kind.is_steady]
     others, slots = measure(_ALL_CLASSES.difference(*(kind.size_classes for kind in kinds)))
     if slots and slots[-1] - slots[0] >= _MIN_IRREGULAR_SPAN_MS:
