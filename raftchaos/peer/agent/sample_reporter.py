@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
-from raftchaos.common.records.record import from_plain
+from raftchaos.common.records.record import from_plain, pack
 from raftchaos.experiments.evaluation.samples import (
     AssertionSource,
     ClientTrafficSource,
@@ -68,6 +68,7 @@ from raftchaos.probes.traffic.call_log import RequestPeriod
 from raftchaos.probes.traffic.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketArrivals, BucketClock
 
 _MAX_BUFFERED_SAMPLES: Final = 20_000  # Beyond this, the oldest are dropped and never reach a new leader.
+_MAX_BUFFERED_ACTIVITY_BYTES: Final = 8 * 1024 * 1024  # The same for encoded records: ten minutes of the largest.
 _MAX_SAMPLES_PER_MESSAGE: Final = 1_000
 _MAX_ACTIVITIES_PER_MESSAGE: Final = 100  # Each may take 15 KB, and the message shares a connection with Raft.
 _ACK_TIMEOUT_SECONDS: Final = 1.0  # Unacknowledged samples are sent again after this time.
@@ -194,7 +195,8 @@ class SampleReporter:
         self._set_observations = set_observations
         self._set_loads = set_loads
         self._latest_health = latest_health
-        self._samples: deque[TaskSample] = deque(maxlen=_MAX_BUFFERED_SAMPLES)
+        self._samples: deque[TaskSample] = deque()
+        self._activity_bytes = 0
         self._cached_samples: tuple[TaskSample, ...] = ()
         self._last_number = 0  # The sequence number of the newest sample. Samples are numbered from 1.
         # The name and Raft term of the leader that gets the samples.
@@ -375,6 +377,9 @@ class SampleReporter:
 
     def _append(self, sample: TaskSample) -> None:
         self._samples.append(sample)
+        self._activity_bytes += _activity_bytes_of(sample)
+        while len(self._samples) > _MAX_BUFFERED_SAMPLES or self._activity_bytes > _MAX_BUFFERED_ACTIVITY_BYTES:
+            self._activity_bytes -= _activity_bytes_of(self._samples.popleft())
         self._cached_samples = ()
         self._last_number += 1
         self._wake.set()
@@ -445,6 +450,7 @@ class SampleReporter:
         self._set_loads(loads)
         if not self._tasks:
             self._samples.clear()
+            self._activity_bytes = 0
             self._cached_samples = ()
 
     def _start_traffic_probe(self, task_id: str, index: int, probe: ResolvedProbe) -> TrafficProbe:
@@ -491,6 +497,12 @@ class SampleReporter:
         if (sender, message.term) == self._leader and message.incarnation == self._peer.incarnation:
             self._acked_number = max(self._acked_number, min(message.last_sequence_number, self._last_number))
             self._wake.set()
+
+
+def _activity_bytes_of(task_sample: TaskSample) -> int:
+    """Return the encoded size of a sample's record of a service, which may be a hundred times that of other samples."""
+    activity = task_sample.sample.service_activity
+    return 0 if activity is None else len(pack(activity))
 
 
 def _watching_probe(key: str, probe: ResolvedProbe, task: Task) -> WatchingProbe:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
+from msgspec.structs import replace
+
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.cluster.state_machine.commands import (
@@ -19,6 +21,7 @@ from raftchaos.cluster.state_machine.commands import (
 )
 from raftchaos.common.identity.callers import SOCKET, Caller
 from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.records.record import pack
 from raftchaos.experiments.evaluation.samples import (
     AssertionSource,
     ClientTrafficSource,
@@ -44,6 +47,7 @@ from tests.support.core.state_machine_driver import (
     probe,
 )
 from tests.support.probe_results import FAILURE_BY_OUTCOME, STATUS_503
+from tests.support.service_records import activity, link
 from tests.support.virtual_time import run_virtually
 from tests.support.waiting import until
 
@@ -131,6 +135,22 @@ def test_each_probe_result_reaches_the_leader_immediately_and_only_once() -> Non
         ]
         await asyncio.sleep(10.0)
         assert len(harness.received["a"]) == 3, "it was acknowledged"
+
+    run_scenario(scenario)
+
+
+def test_the_oldest_records_of_a_busy_service_make_room() -> None:
+    async def scenario(harness: ReporterHarness) -> None:
+        await harness.submit(
+            ResolvedProbe("shop", "service", {"service": "shop"}, {}, source_nodes=SourcePolicy.TARGETS)
+        )
+        await asyncio.sleep(1.0)
+        busy = activity(link(sent=tuple(range(2000))))
+        for processes in range(1000):
+            harness.reporter.on_observation("t/0", replace(busy, processes=processes))
+        records = [entry.sample.service_activity for entry in harness.reporter.samples()]
+        assert 4 * 2**20 < sum(len(pack(record)) for record in records) <= 8 * 2**20
+        assert records[-1] == replace(busy, processes=999)
 
     run_scenario(scenario)
 
