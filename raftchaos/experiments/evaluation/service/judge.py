@@ -339,6 +339,8 @@ def _describe_exposure(
         # After a loss of packets, the observer forgets the unanswered requests, which are the slow ones.
         if not is_observed(seconds, steps[0].start_ms, exposed[-1].end_ms, completely=True):
             return Evidence(ServiceCause.NOT_OBSERVED)
+        if _has_unreadable_clients(exposed):  # The readable requests may be mere health checks.
+            return Evidence(ServiceCause.WORK_RESUMED)
         route, _ = requests.most_common(1)[0]
         return Evidence(ServiceCause.REQUESTS_WELL, route, requests.total())
 
@@ -346,22 +348,28 @@ def _describe_exposure(
     requests = Counter()
     for second in exposed:
         requests.update({route.route: route.good for route in second.activity.routes if route.good})
-    client_links = [link for each in exposed for link in each.activity.links if link.role is LinkRole.CLIENTS]
-    has_clients = any(link.messages for link in client_links)
-    if expectations.has_checks_under_faults and any(link.messages and not link.is_http for link in client_links):
+    has_other_clients = _has_unreadable_clients(exposed)
+    if has_other_clients and expectations.has_checks_under_faults:
         must_keep_answering = False  # The other probes judge the answers that this one cannot read.
     has_worked = baseline.work.has_work and not set(baseline.work.faulted_kinds).isdisjoint(
         work.running_kinds(seconds, baseline.work, steps[-1].start_ms)
     )
     is_worker = has_worked and not baseline.calling_routes
-    is_judged_by_answers = must_keep_answering and bool(requests or has_clients)
+    is_judged_by_answers = must_keep_answering and bool(requests or has_other_clients)
     has_answered_without_dependency = bool(requests) and expectations.dependency is None
     if (is_worker and not is_judged_by_answers) or has_answered_without_dependency:
         return Evidence(ServiceCause.WORK_RESUMED)
     if requests:
         route, _ = requests.most_common(1)[0]
         return Evidence(ServiceCause.FAULT_NOT_MET, route, total=requests.total())
-    return Evidence(ServiceCause.ANSWERS_UNREADABLE if has_worked and has_clients else ServiceCause.NO_TRAFFIC)
+    return Evidence(ServiceCause.ANSWERS_UNREADABLE if has_worked and has_other_clients else ServiceCause.NO_TRAFFIC)
+
+
+def _has_unreadable_clients(seconds: Sequence[Second]) -> bool:
+    """Return whether the service has answered on a port that does not speak plain HTTP."""
+    links = [link for second in seconds for link in second.activity.links if link.role is LinkRole.CLIENTS]
+    answering_ports = {link.port for link in links if any(counts.is_sent for counts in link.messages)}
+    return bool(answering_ports - {link.port for link in links if link.is_http})
 
 
 def _route_that_may_need_dependency(

@@ -251,6 +251,10 @@ SOUND = {
         Sample(TLS_SERVER, TLS_SERVER, TLS_SERVER, 15, expectations=OPTIONAL),
         Cause.ANSWERS_UNREADABLE,
     ),
+    "only the health check is not encrypted": (
+        Sample(*[activity(page("GET /health"), *TLS_SERVER.links)] * 3, fault_seconds=15),
+        Cause.WORK_RESUMED,
+    ),
     "pages check the encrypted answers": (
         Sample(TLS_SERVER, TLS_SERVER, TLS_SERVER, 15, expectations={**OPTIONAL, "has_checks_under_faults": True}),
         Cause.WORK_RESUMED,
