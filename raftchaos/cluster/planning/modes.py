@@ -51,6 +51,8 @@ from raftchaos.probes.spec.resolved import ProbePhase
 
 OFFER_TIMEOUT: Final = 8.0
 """The time for which the leader offers a planned run. The run is skipped if no node asks to start it by then."""
+REDIRECT_OFFER_TIMEOUT: Final = 40.0
+"""The same time for a redirect. Its node may first have to start the proxy process, which gets 30 s on a busy host."""
 
 
 def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
@@ -463,4 +465,7 @@ def is_offer_expired(state: ClusterState, now_ms: int, run: Run) -> bool:
     The timeout restarts whenever a node requests the run but has to wait because of a limit (`deferred_ms`). It also
     restarts with each new leader, because nodes cannot request runs while there is no leader.
     """
-    return now_ms - max(run.planned_ms, run.deferred_ms, state.leader_ms) > OFFER_TIMEOUT * 1000
+    # A redirect of pods is offered again instead, after a new lookup, since its pod may have been replaced.
+    is_host_redirect = run.id.is_redirect and not state.tasks[run.id.task].orchestration.step_of(run.id).pods
+    timeout = REDIRECT_OFFER_TIMEOUT if is_host_redirect else OFFER_TIMEOUT
+    return now_ms - max(run.planned_ms, run.deferred_ms, state.leader_ms) > timeout * 1000

@@ -116,6 +116,18 @@ def test_a_redirect_is_http_only_if_all_of_its_faults_say_so() -> None:
         assert ("speaksHttp" in redirect.faults[0].parameters) is is_http
 
 
+@pytest.mark.parametrize(("start_seconds", "verdict"), [(30, "passed"), (50, "inconclusive")])
+def test_a_redirect_waits_for_the_start_of_the_proxy_process(
+    driver: StateMachineDriver, start_seconds: int, verdict: str
+) -> None:
+    driver.nodes["n1"].asks = False
+    driver.accept("t", experiment())
+    driver.until(lambda: bool(driver.state.redirects_of("t")))
+    driver.pass_time(start_seconds)
+    driver.nodes["n1"].asks = True
+    assert driver.finish("t").verdict == verdict
+
+
 def test_steps_share_a_redirect_if_they_select_the_same_connections() -> None:
     steps = (redirected(), step("plain"), redirected("b", "latency"), redirected("c", server="mail"))
     redirects = experiment(steps=steps, consents=("disableTls",)).redirects
