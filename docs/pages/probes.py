@@ -55,7 +55,7 @@ through restarts. Once a second, it records:
 
 - **Answers** to plain HTTP/1 requests, by route: errors, delays and requests that hang. A route is the method and up
   to four segments of the path. The query is dropped, and any segment but a plain word becomes `{id}`. Only a few
-  hundred common words are shown, such as `cart`. Any other could be a name, and appears as in `{word-3f9a}`.
+  hundred common words are shown, such as `cart`. Any other could be a name, and is masked as in `al***`.
 - **Processes** that start and end. Exit statuses are known if the peer shares the machine's PID namespace.
 - **Messages and connections** of each link, by their sizes alone, so TLS makes no difference.
 

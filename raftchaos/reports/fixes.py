@@ -80,6 +80,11 @@ def leave_old_connections(names: str) -> str:
     )
 
 
+def discard_read_only_connections(names: str) -> str:
+    """Return the fix for a client that keeps its connections to a primary that has become a replica."""
+    return f"Close a connection to {names} after a read-only error, instead of returning it to the pool."
+
+
 def resolve_again(names: str) -> str:
     """Return the fix for a client that keeps an address after the name has moved."""
     return (

@@ -57,6 +57,8 @@ class ServiceCause(StrEnum):
     """The work has stopped, and the service has no connection to the dependency and does not try to open one."""
     KEPT_DEAD_CONNECTIONS = "keptDeadConnections"
     """After `duration_ms` of a fault that a client can get away from, the service still used its old connections."""
+    KEPT_READ_ONLY_CONNECTIONS = "keptReadOnlyConnections"
+    """After `duration_ms`, the service had not given up the connections on which its writes were refused."""
 
     NO_TRAFFIC = "noTraffic"
     """The service had no requests and no work that involves the dependency."""

@@ -50,6 +50,8 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             return f"there were no more {subject} for {duration}, and the service no longer tries to connect"
         case ServiceCause.KEPT_DEAD_CONNECTIONS:
             return f"the service still relied on its old connections after {duration}"
+        case ServiceCause.KEPT_READ_ONLY_CONNECTIONS:
+            return f"the service still kept connections that refuse its writes after {duration}"
         case ServiceCause.NO_TRAFFIC:
             return "the service had no requests or work that met the fault"
         case ServiceCause.FAULT_NOT_MET:
@@ -102,6 +104,8 @@ def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - on
             return fixes.keep_reconnecting(dependency)
         case ServiceCause.KEPT_DEAD_CONNECTIONS:
             return fixes.leave_old_connections(dependency)
+        case ServiceCause.KEPT_READ_ONLY_CONNECTIONS:
+            return fixes.discard_read_only_connections(dependency)
         case ServiceCause.NO_TRAFFIC | ServiceCause.TOO_FEW_REQUESTS:
             return f"Run the experiment while the service is in use, or probe a page that calls {dependency}."
         case ServiceCause.FAULT_NOT_MET:

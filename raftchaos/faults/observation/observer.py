@@ -7,7 +7,6 @@ the instances of the latest lookup, so that their seconds keep their length.
 from __future__ import annotations
 
 import logging
-import secrets
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -40,8 +39,6 @@ _MAX_LOOKUP_CPU_SHARE: Final = 0.01
 _MAX_URGENT_LOOKUP_CPU_SHARE: Final = 0.04
 """A lookup reads all processes of the node. On a large host, these shares make it rarer."""
 _RETRY_SECONDS: Final = 1.0
-_PSEUDONYM_KEY: Final = secrets.token_bytes(16)
-"""All observers of a peer share it, so that a route keeps its name in a new container, and in the next task."""
 
 log = logging.getLogger(__name__)
 
@@ -156,7 +153,6 @@ def _report_request(instance: Instance) -> ReportRequest:
     return ReportRequest(
         listening_ports=frozenset(port for _, port in instance.sockets.listeners),
         dependency=frozenset((address.packed, port) for address, port in instance.dependency),
-        pseudonym_key=_PSEUDONYM_KEY,
     )
 
 

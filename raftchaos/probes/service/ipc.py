@@ -22,8 +22,6 @@ class ReportRequest(Record, frozen=True):
     listening_ports: frozenset[int] = frozenset()
     dependency: frozenset[tuple[bytes, int]] = frozenset()
     """The packed address and the port of each endpoint of the dependency."""
-    pseudonym_key: bytes = b""
-    """The secret from which the pseudonyms in routes are derived. Only that of the first request counts."""
 
     def is_dependency(self, address: bytes, port: int) -> bool:
         """Return whether an endpoint is the dependency's, or the new address that a fault has given it."""

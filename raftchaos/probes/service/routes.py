@@ -1,19 +1,18 @@
 """Turns the paths of a service's real requests into a few templates, which may leave the host.
 
 Nothing in a request tells a programmer's word from a user's name, so a template shows only the common words of
-`route_words`. Any other word becomes a pseudonym, which still keeps its route apart from others.
+`route_words`. Any other word is masked, as in `se*****`, which the service's developers can still recognize.
 """
 
 from __future__ import annotations
 
-import hashlib
 import re
 from typing import Final
 
 from raftchaos.probes.results.service_activity import MAX_ROUTES, OTHER_ROUTES
 from raftchaos.probes.service.route_words import is_common_word
 
-_PSEUDONYM_BYTES: Final = 2
+_MAX_SHOWN_LETTERS: Final = 2
 _PLACEHOLDER: Final = "{id}"
 _WORD_SEGMENT: Final = re.compile(rb"[A-Za-z][a-z]{0,14}(?:[-_.][a-z]{1,15})?|v[0-9]{1,2}")
 """A segment that a programmer may have written, such as `sign_in` or `v2`. Any other may be an ID or a token."""
@@ -29,8 +28,7 @@ _NUMBERED_SEGMENT: Final = re.compile(rb"/(?!v[0-9])[^/0-9]*[0-9][^/]*")
 class RouteNames:
     """The routes of one service. A path always gets the same route, and there are at most `MAX_ROUTES` of them."""
 
-    def __init__(self, pseudonym_key: bytes) -> None:
-        self._pseudonym_key = pseudonym_key
+    def __init__(self) -> None:
         self._routes: set[str] = set()
         self._words_by_parent: dict[str, set[bytes]] = {}
         self._cache: dict[tuple[bytes, bytes], str] = {}
@@ -58,14 +56,8 @@ class RouteNames:
         segments = [segment for segment in path.split(b"/") if segment]
         template = ""
         for segment in segments[:_MAX_SEGMENTS]:
-            template += f"/{self._shown(segment) if self._is_word(template, segment) else _PLACEHOLDER}"
+            template += f"/{_shown(segment) if self._is_word(template, segment) else _PLACEHOLDER}"
         return f"{template}/..." if len(segments) > _MAX_SEGMENTS else template
-
-    def _shown(self, word: bytes) -> str:
-        if is_common_word(word):
-            return word.decode()
-        digest = hashlib.blake2s(word, key=self._pseudonym_key, digest_size=_PSEUDONYM_BYTES)
-        return f"{{word-{digest.hexdigest()}}}"
 
     def _is_word(self, parent: str, segment: bytes) -> bool:
         if not _WORD_SEGMENT.fullmatch(segment):
@@ -76,3 +68,11 @@ class RouteNames:
             words.add(segment)
             self._words_by_parent[parent] = words
         return segment in words
+
+
+def _shown(word: bytes) -> str:
+    """Return a common word as it is. Of any other, show the length, and less than half of the letters."""
+    if is_common_word(word):
+        return word.decode()
+    shown_letters = min(_MAX_SHOWN_LETTERS, (len(word) - 1) // 2)
+    return word[:shown_letters].decode().ljust(len(word), "*")

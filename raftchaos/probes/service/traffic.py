@@ -124,7 +124,7 @@ class TrafficCounter:
         self._links = {(LinkRole.DEPENDENCY, 0): self._dependency_link}
         self._connections: dict[ConnectionKey, _Connection] = {}
         self._pending: dict[ConnectionKey, _Request] = {}
-        self._route_names = RouteNames(request.pseudonym_key)
+        self._route_names = RouteNames()
         self._routes: defaultdict[str, _Route] = defaultdict(_Route)
         self._call_count = 0
         self._background_calls = 0

@@ -240,33 +240,27 @@ def test_a_new_address_that_a_fault_gives_out_is_the_dependencys(version: int) -
         (b"/", "/"),
         (b"/api/v2/sign_in/", "/api/v2/sign_in"),
         (b"/users/alice@example.com/orders/17", "/users/{id}/orders/{id}"),
+        (b"/users/alice", "/users/al***"),
+        (b"/ann/orders", "/a**/orders"),
+        (b"/files/alice.json", "/files/al********"),
         (b"/reset/kXwQpzRt", "/reset/{id}"),
         (b"/reset/abcdefghijklmnopqrstuvwxyz", "/reset/{id}"),
         (b"/api/shop/Cart/items/add/7", "/api/shop/Cart/items/..."),
         (b"/\xff\x1b[2J", "/{id}"),
     ],
 )
-def test_a_route_keeps_only_plain_words(path: bytes, template: str) -> None:
-    assert RouteNames(b"key").name(b"GET", path) == f"GET {template}"
-
-
-@pytest.mark.parametrize("path", [b"/users/alice", b"/alice", b"/users/Alice/orders", b"/files/alice.json"])
-def test_a_name_becomes_a_pseudonym_that_only_its_key_reproduces(path: bytes) -> None:
-    route = RouteNames(b"key").name(b"GET", path)
-    assert "lice" not in route
-    assert route == RouteNames(b"key").name(b"GET", path)
-    assert route != RouteNames(b"other key").name(b"GET", path)
-    assert route != RouteNames(b"key").name(b"GET", path.replace(b"lice", b"nna"))
+def test_a_route_keeps_only_common_words(path: bytes, template: str) -> None:
+    assert RouteNames().name(b"GET", path) == f"GET {template}"
 
 
 def test_versions_of_an_api_are_different_routes() -> None:
-    names = RouteNames(b"key")
+    names = RouteNames()
     paths = (b"/v1/videos/7", b"/v2/videos/7", b"/v2/videos/8")
     assert [names.name(b"GET", path) for path in paths] == ["GET /v1/videos/{id}", *2 * ["GET /v2/videos/{id}"]]
 
 
 def test_routes_are_bounded_and_keep_their_names() -> None:
-    names = RouteNames(b"key")
+    names = RouteNames()
     words = [bytes([letter]) * 3 for letter in range(ord("a"), ord("z"))]
     users = [names.name(b"GET", b"/users/" + word) for word in words]
     assert users[-1] == "GET /users/{id}"

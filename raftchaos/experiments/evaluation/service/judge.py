@@ -45,10 +45,13 @@ GRACE_MS: Final = 3000
 """The time after a limit in which the evidence of a recovery just before the limit arrives."""
 _BRIEF_FAULT_MS: Final = 5000
 """Sparse requests may miss a fault this short, so it is enough that they meet one of its repetitions."""
+_DISCARD_MS: Final = 5000
+"""For how long requests may fail on read-only connections before the service has to close one."""
 
 _PROOFS_OF_NO_RECOVERY: Final = (
     ServiceCause.EXITED,
     ServiceCause.KEPT_DEAD_CONNECTIONS,
+    ServiceCause.KEPT_READ_ONLY_CONNECTIONS,
     ServiceCause.NOT_RECONNECTED,
     ServiceCause.STILL_FAILING,
     ServiceCause.WORK_STOPPED,
@@ -223,6 +226,9 @@ def _judge_recovery(
         ),
     )
     objections = [part.objection for part in parts if part.objection]
+    is_read_only = is_under_fault and fault.kind is PeriodKind.OLD_CONNECTIONS_REFUSING
+    if is_read_only and _keeps_refused_connections(seconds, baseline, fault):
+        objections.append(Evidence(ServiceCause.KEPT_READ_ONLY_CONNECTIONS, duration_ms=now_ms - since_ms))
     if not objections:
         if is_under_fault and not _has_met_fault(between(seconds, since_ms + SECOND_MS), expectations):
             return Recovery(Evidence(ServiceCause.NO_TRAFFIC))
@@ -239,8 +245,19 @@ def _judge_recovery(
         return Recovery(replace(objections[0], cause=ServiceCause.EXITED))
     proof = min(proofs, key=lambda evidence: _PROOFS_OF_NO_RECOVERY.index(evidence.cause))
     if proof.cause is ServiceCause.STILL_FAILING and is_under_fault and work.holds_old_connections(seconds[-1], fault):
-        proof = Evidence(ServiceCause.KEPT_DEAD_CONNECTIONS, duration_ms=now_ms - since_ms)
+        cause = ServiceCause.KEPT_READ_ONLY_CONNECTIONS if is_read_only else ServiceCause.KEPT_DEAD_CONNECTIONS
+        proof = Evidence(cause, duration_ms=now_ms - since_ms)
     return Recovery(proof)
+
+
+def _keeps_refused_connections(seconds: Sequence[Second], baseline: Baseline, fault: FaultPeriod) -> bool:
+    """Return whether requests kept failing on read-only connections, and yet none of those was closed.
+
+    Good answers do not clear such a service. Its pool has only grown, and will hand out the old connections again.
+    """
+    if not work.has_closed_no_connection(seconds, fault):
+        return False
+    return answers.find_outage(between(seconds, fault.start_ms), baseline.routes, _DISCARD_MS) is not None
 
 
 def _has_met_fault(seconds: Sequence[Second], expectations: Expectations) -> bool:

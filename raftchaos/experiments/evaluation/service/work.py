@@ -300,7 +300,7 @@ def judge_recovery(
         if now_ms - since_ms < min(_FIRST_WRITE_MS, silence_ms / 2):
             return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
         if not usual.serves_requests and _keeps_getting_errors(seconds, fault.start_ms):
-            return Recovery(Evidence(ServiceCause.KEPT_DEAD_CONNECTIONS, duration_ms=now_ms - since_ms))
+            return Recovery(Evidence(ServiceCause.KEPT_READ_ONLY_CONNECTIONS, duration_ms=now_ms - since_ms))
     dead_connection = Evidence(ServiceCause.STILL_OBSERVING) if waiting_ms >= _UNACKNOWLEDGED_MS else None
 
     # The first second may still hold what was under way when the fault ended.
@@ -351,6 +351,14 @@ def holds_old_connections(second: Second, fault: FaultPeriod) -> bool:
     """Return whether a connection to the dependency from before a fault is still open."""
     link = second.link()
     return link.open_connections > 0 and link.oldest_connection_ms > second.end_ms - fault.start_ms
+
+
+def has_closed_no_connection(seconds: Sequence[Second], fault: FaultPeriod) -> bool:
+    """Return whether all connections to the dependency from before a fault, and all later ones, are still open."""
+    connections_before = sum(second.link().open_connections for second in between(seconds, 0, fault.start_ms)[-1:])
+    new_connections = sum(second.link().attempts for second in between(seconds, fault.start_ms))
+    has_all = seconds[-1].link().open_connections >= connections_before + new_connections
+    return has_all and holds_old_connections(seconds[-1], fault)
 
 
 class _AfterFault(NamedTuple):

@@ -128,6 +128,14 @@ def stuck_call(age: int) -> ServiceActivity:
     return activity(page(), link((40,), (60,), unacknowledged_ms=1000 * age, **OLD))
 
 
+def connects_again(open_connections: int) -> Phase:
+    """Return a phase whose requests fail for 20 s, until a new connection is opened. An old one stays open."""
+    failing = activity(page(good=0, server_errors=2), link((40,), (60,), **OLD))
+    connecting = activity(page(), link((40,), (60,), attempts=1, open_connections=open_connections, **OLD))
+    well = activity(page(), link((40,), (60,), open_connections=open_connections, **OLD))
+    return lambda age: failing if age < 20 else connecting if age == 20 else well
+
+
 FAILURES = {
     # Answers
     "the pages keep failing": (Sample(SHOP, FAILING_SHOP, FAILING_SHOP), Cause.STILL_FAILING),
@@ -180,7 +188,7 @@ FAILURES = {
     ),
     "a worker keeps a read-only connection": (
         Sample(WORKER, activity(link((30,), (56, 200), **OLD)), WORKER, 130, READ_ONLY, PROXIED),
-        Cause.KEPT_DEAD_CONNECTIONS,
+        Cause.KEPT_READ_ONLY_CONNECTIONS,
     ),
     "a pool keeps read-only connections": (
         Sample(
@@ -190,12 +198,20 @@ FAILURES = {
             130,
             PeriodKind.OLD_CONNECTIONS_REFUSING,
         ),
-        Cause.KEPT_DEAD_CONNECTIONS,
+        Cause.KEPT_READ_ONLY_CONNECTIONS,
+    ),
+    "a pool grows, and hides its read-only connection": (
+        Sample(SHOP, connects_again(open_connections=2), SHOP, 130, READ_ONLY),
+        Cause.KEPT_READ_ONLY_CONNECTIONS,
     ),
 }
 
 SOUND = {
     # Answers
+    "a read-only connection is replaced late": (
+        Sample(SHOP, connects_again(open_connections=1), SHOP, 130, READ_ONLY),
+        Cause.ANSWERS_FAILED,
+    ),
     "a fallback works": (Sample(SHOP, SHOP, SHOP, 15, expectations=OPTIONAL), Cause.REQUESTS_WELL),
     "it fails only meanwhile": (Sample(SHOP, FAILING_SHOP, SHOP, 65), Cause.ANSWERS_FAILED),
     "a breaker opens for 88 s": (Sample(SHOP, FAILING_SHOP, switch(FAILING_SHOP, 88, SHOP)), Cause.ANSWERS_FAILED),
