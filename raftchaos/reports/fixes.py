@@ -60,15 +60,17 @@ def keep_reconnecting(names: str) -> str:
     """Return the fix for a client that has given up."""
     return (
         f"Let the client for {names} reconnect without a limit on its attempts, and limit its backoff and the "
-        "time for which a circuit breaker stays open. Check that no error ends the thread or task that uses it."
+        "time for which a circuit breaker stays open. Check that its pool discards a closed connection, and that no "
+        "error ends the thread or task that uses it."
     )
 
 
 def resume_work(names: str) -> str:
     """Return the fix for a service that is connected again, but no longer does its work."""
     return (
-        f"After each reconnection to {names}, subscribe again and restart the consumers. Check that no error ends the "
-        "thread or task that does the work, and that each new connection looks up the address again."
+        f"After each reconnection to {names}, create again what a restart loses, subscribe again and restart the "
+        "consumers. Check that no error ends the thread or task that does the work, and that each new connection looks "
+        "up the address again."
     )
 
 
@@ -88,8 +90,8 @@ def discard_read_only_connections(names: str) -> str:
 def resolve_again(names: str) -> str:
     """Return the fix for a client that keeps an address after the name has moved."""
     return (
-        f"The address of {names} may be cached: in nginx, use `resolver` with a variable in `proxy_pass`, and in the "
-        "JVM, lower `networkaddress.cache.ttl`."
+        f"If the client caches the address of {names}, let that cache expire. In nginx, use `resolver` with a variable "
+        "in `proxy_pass`, and in the JVM, lower `networkaddress.cache.ttl`."
     )
 
 

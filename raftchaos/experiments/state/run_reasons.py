@@ -34,7 +34,7 @@ STEP_FAILED: Final = str(InterruptReason.STEP_FAILED)
 """A failed step ended the task."""
 STAGE_BROKE_SERVICE: Final = str(InterruptReason.BROKE)
 """The run was one stage of a search for the fault strength that breaks the service, and the service broke."""
-STEP_JUDGED: Final = "the wait for the service to recover was over"
+STEP_JUDGED: Final = "its result was known"
 """The run belongs to a step with `until: recovered` whose result is known, and has then succeeded."""
 STEADY_STATE_BREACHED: Final = str(InterruptReason.STEADY_STATE)
 """The service did not keep its steady state (the conditions that a healthy service meets)."""

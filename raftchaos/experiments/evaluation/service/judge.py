@@ -230,7 +230,7 @@ def _judge_recovery(
     if is_read_only and _keeps_refused_connections(seconds, baseline, fault):
         objections.append(Evidence(ServiceCause.KEPT_READ_ONLY_CONNECTIONS, duration_ms=now_ms - since_ms))
     if not objections:
-        if is_under_fault and not _has_met_fault(between(seconds, since_ms + SECOND_MS), expectations):
+        if is_under_fault and not _has_met_fault(seconds, fault, expectations):
             return Recovery(Evidence(ServiceCause.NO_TRAFFIC))
         return Recovery(well_since_ms=max(part.well_since_ms for part in parts))
     # A step with `until` may end at its limit, so its last record comes before that.
@@ -260,9 +260,16 @@ def _keeps_refused_connections(seconds: Sequence[Second], baseline: Baseline, fa
     return answers.find_outage(between(seconds, fault.start_ms), baseline.routes, _DISCARD_MS) is not None
 
 
-def _has_met_fault(seconds: Sequence[Second], expectations: Expectations) -> bool:
-    """Return whether the service has used the dependency at all. An idle pool of dead connections looks well."""
-    return expectations.dependency is None or any(second.link().messages for second in seconds)
+def _has_met_fault(seconds: Sequence[Second], fault: FaultPeriod, expectations: Expectations) -> bool:
+    """Return whether the service has come upon a fault that it has to get away from.
+
+    A pool of dead connections looks well until one of them is used. A client that has noticed closes that one.
+    """
+    if expectations.dependency is None:
+        return True
+    if fault.kind is PeriodKind.OLD_CONNECTIONS_DEAD and work.has_closed_no_connection(seconds, fault):
+        return False
+    return any(second.link().messages for second in between(seconds, fault.start_ms + SECOND_MS))
 
 
 def _find_missed_limit(

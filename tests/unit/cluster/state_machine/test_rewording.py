@@ -84,6 +84,7 @@ def test_the_stored_reasons_of_runs_keep_their_spelling() -> None:
     values = [*vars(run_reasons).items(), *vars(early_end_reasons).items()]
     assert {value for name, value in values if name.isupper() and isinstance(value, str) and " " in value} == {
         "it found no target there",
+        "its result was known",
         "no peer requested it in time",
         "something has taken the place of its target",
         "the fault may have happened, but the peer exited before recording it; it is not repeated",
@@ -93,7 +94,6 @@ def test_the_stored_reasons_of_runs_keep_their_spelling() -> None:
         "the step's condition does not hold",
         "the target is serving again",
         "the task no longer needs the redirect",
-        "the wait for the service to recover was over",
     }
 
 

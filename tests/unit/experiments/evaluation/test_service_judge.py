@@ -377,6 +377,17 @@ def test_an_idle_pool_has_not_recovered_from_a_failover_that_it_has_not_met() ->
     assert judge_service(seconds, [fault], Expectations("shop", "redis")).objection is not None
 
 
+@pytest.mark.parametrize(("open_connections", "has_recovered"), [(2, False), (1, True)])
+def test_good_answers_on_a_new_connection_count_only_once_a_dead_one_has_been_closed(
+    open_connections: int, has_recovered: bool
+) -> None:
+    connecting = activity(page(), link((40,), (60,), attempts=1, open_connections=open_connections, **OLD))
+    well = activity(page(), link((40,), (60,), open_connections=open_connections, **OLD))
+    seconds = records((SHOP, BASELINE_SECONDS), (connecting, 1), (well, 20))
+    fault = FaultPeriod("failover", 1000 * BASELINE_SECONDS, MAX_INT64, FAILOVER)
+    assert (judge_service(seconds, [fault], Expectations("shop", "redis")).objection is None) is has_recovered
+
+
 @pytest.mark.parametrize(("connection", "needed_seconds"), [({}, 4), (OLD, 30)])
 def test_a_read_only_connection_gets_time_for_a_write(connection: dict[str, int], needed_seconds: int) -> None:
     fault = FaultPeriod("failover", 1000 * BASELINE_SECONDS, MAX_INT64, READ_ONLY)
