@@ -67,6 +67,12 @@ def cart(project: ComposeProject) -> Iterator[RunningCart]:
         yield running
 
 
+def cache_state(project: ComposeProject) -> list[str]:
+    """Return the status of the cache's container, and the time of its start."""
+    state = "--format={{.State.Status}} {{.State.StartedAt}}"
+    return project.run("docker", "inspect", state, f"{project.folder.name}-cache-1").split()
+
+
 def test_the_three_commands_give_the_table(project: ComposeProject, cart: RunningCart) -> None:
     assert request(netns.own_namespace(), REPORT_ADDRESS).status == 200
     print(cart.shell("raftchaos discover"))
@@ -76,21 +82,37 @@ def test_the_three_commands_give_the_table(project: ComposeProject, cart: Runnin
 
 
 def test_docker_restarts_the_dependency_and_nothing_else(project: ComposeProject, cart: RunningCart) -> None:
-    def cache_state() -> list[str]:
-        state = "--format={{.State.Status}} {{.State.StartedAt}}"
-        return project.run("docker", "inspect", state, f"{project.folder.name}-cache-1").split()
-
     instances = cart.wait_for(Answer.is_healthy)
-    _, started_at = cache_state()
+    _, started_at = cache_state(project)
     print(cart.shell("raftchaos init --service cart --allow restartDependency"))
     files = " ".join(f"chaos/experiments/*-{event}.yaml" for event in ("short-outage", "restart", "failover"))
     print(cart.shell(f"raftchaos run {files} --report report.json"))
     cells = json.loads(cart.shell("cat report.json"))["matrix"]
     assert [(cell["verdict"], cell["outcome"]) for cell in cells] == [("passed", "degradedAndRecovered")] * 3
-    status, restarted_at = cache_state()
+    status, restarted_at = cache_state(project)
     assert status == "running"
     assert restarted_at != started_at
     assert cart.wait_for(Answer.is_healthy) == instances
+
+
+def test_the_dependency_starts_again_if_the_peer_is_killed(project: ComposeProject, cart: RunningCart) -> None:
+    # Redis ignores this signal, so the restart waits for the whole period before it kills the server.
+    project.write({"cache": {"stop_signal": "SIGHUP", "stop_grace_period": "20s"}}, "compose.override.yaml")
+    project.compose("up", "--detach", "cache")
+    cart.wait_for(Answer.is_healthy)
+    old_state = cache_state(project)
+    signals = project.start("docker", "events", "--since=0", "--filter=event=kill", "--format={{json .Actor}}")
+    cart.shell("raftchaos fault inject process_restart --set dependency=cache --allow restartDependency --duration 2m")
+    signals.wait_for('"signal":"1"')
+    project.compose(PEER_FILE, "kill")
+    assert cache_state(project) == old_state, "the peer has died in the middle of the restart"
+
+    def has_restarted() -> bool:
+        status, started_at = cache_state(project)
+        return status == "running" and started_at != old_state[1]
+
+    wait_until(has_restarted, 90, "the cache runs again", 0.5)
+    cart.wait_for(Answer.is_healthy)
 
 
 @pytest.mark.parametrize("fault", [DELAY, ERRORS], ids=["packets", "protocol"])

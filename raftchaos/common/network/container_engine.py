@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import ipaddress
 import json
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from raftchaos.common.network.blocking_http import HttpEndpoint, fetch
 
 _ENGINE_TIMEOUT_SECONDS: Final = 1.0  # A container engine normally answers within milliseconds.
+_VERSION_TIMEOUT_SECONDS: Final = 3.0  # To answer, Docker starts several programs.
 _MAX_RESPONSE_BYTES: Final = 4 * 1024 * 1024
 ENGINE_SOCKETS: Final = ("/run/docker.sock", "/run/podman/podman.sock")
 """The sockets that may serve Docker's HTTP API."""
@@ -19,6 +21,14 @@ COMPOSE_PROJECT_LABEL: Final = "com.docker.compose.project"
 COMPOSE_SERVICE_LABEL: Final = "com.docker.compose.service"
 REPLACED_PROJECT_LABEL: Final = "raftchaos.project"
 """The label of the containers that stand in for a Compose service. Its value is the name of the user's project."""
+
+
+class EngineVersion(NamedTuple):
+    """The product that answers at an engine's socket."""
+
+    is_docker: bool
+    number: tuple[int, ...]
+    """Such as (24, 0, 7)."""
 
 
 @dataclass(frozen=True)
@@ -60,6 +70,23 @@ def is_removed_when_stopped(socket_path: str, container_id: str) -> bool:
             return is_removed
         case _:
             raise ValueError(f"the container engine returned {response.status}, and no description of the container")
+
+
+def read_engine_version(socket_path: str) -> EngineVersion:
+    """Return the product and the version of one engine. Raises `OSError` or `ValueError`."""
+    endpoint = HttpEndpoint("localhost", unix_socket=Path(socket_path))
+    response = fetch(endpoint, "GET", "/version", timeout=_VERSION_TIMEOUT_SECONDS, max_bytes=_MAX_RESPONSE_BYTES)
+    return parse_engine_version(json.loads(response.body))
+
+
+def parse_engine_version(description: Any) -> EngineVersion:
+    """Parse the response to `GET /version`. Raises `ValueError` if it is malformed."""
+    match description:
+        case {"Components": [{"Name": str(name), "Version": str(version)}, *_]}:
+            number = tuple(int(part) for part in re.findall(r"\d+", version)[:3])
+            return EngineVersion(is_docker=name == "Engine", number=number)  # Podman's is "Podman Engine".
+        case _:
+            raise ValueError("the container engine did not name its version")
 
 
 def parse_container_list(entries: Sequence[Any]) -> list[RunningContainer]:

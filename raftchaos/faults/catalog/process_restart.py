@@ -24,8 +24,9 @@ _UNIT_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.\\@-]*\.(?:service|soc
 class ProcessRestartParameters(ProcessSelection):
     """Restarts a systemd unit or a dependency, or runs a command that restarts the selected processes.
 
-    A dependency is restarted on its own node, which becomes the target, by systemd or by its container engine. Any
-    other needs `command`. The step lasts until the dependency listens again. If it does not, the task is inconclusive.
+    A dependency is restarted on its own node, which becomes the target, by systemd or by Docker. Any other needs
+    `command`, as do containers of Podman and of Docker 23.0 to 24.0.6, which might stay stopped if raftchaos is killed.
+    The step lasts until the dependency listens again. If it does not, the task is inconclusive.
     """
 
     supports_pods = False

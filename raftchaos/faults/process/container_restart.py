@@ -1,7 +1,7 @@
-"""The child process that restarts containers through the API of Docker or Podman.
+"""The child process that restarts containers through the API of Docker.
 
-Each restart is one request, so the engine starts what it has stopped. The request has a process of its own, which
-outlives the peer, because some versions of Docker abandon a restart when their client disconnects.
+Each restart is one request, so the engine starts what it has stopped, even if this process is killed.
+`dependency_restart` refuses the engines for which that is not known.
 
 Usage: python -m raftchaos.faults.process.container_restart SOCKET CONTAINER_ID...
 """
@@ -17,7 +17,7 @@ from typing import Final
 from raftchaos.common.network.blocking_http import HttpEndpoint, fetch
 
 _TIMEOUT_SECONDS: Final = 3600.0
-"""Longer than any container is given to stop, so that this process does not disconnect before the start."""
+"""Longer than any container is given to stop, so that a slow container does not count as a failure."""
 _MAX_RESPONSE_BYTES: Final = 64 * 1024
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from raftchaos.common.errors import InjectionFailed, Refused
-from raftchaos.common.network.container_engine import is_removed_when_stopped
+from raftchaos.common.network.container_engine import EngineVersion, is_removed_when_stopped, read_engine_version
 from raftchaos.common.subprocesses import spawn
 from raftchaos.faults.discovery.naming import parse_cgroups
 from raftchaos.faults.process import container_restart, containers, procfs, systemd
@@ -24,6 +24,9 @@ _COMMAND_HINT: Final = (
     "put a command that restarts it into the peer's --plugins folder, and give its name as `command`, "
     "or to `init --restart-command`"
 )
+_FIRST_ABANDONING_DOCKER: Final = (23,)
+_FIRST_REPAIRED_DOCKER: Final = (24, 0, 7)
+"""The versions between these two leave a container stopped if their client disconnects (moby/moby#46697)."""
 _CONNECT_TIMEOUT_SECONDS: Final = 0.5
 _MAX_CONNECTION_AGE_SECONDS: Final = 4.0
 """MySQL and RabbitMQ close a connection that has sent nothing after 10 s, which must not look like a restart."""
@@ -73,17 +76,28 @@ def _units_of(name: str, processes: Sequence[ProcessStatus], own_pids: frozenset
 
 
 def _engine_of(name: str, container_ids: Sequence[str]) -> str:
-    """Return the socket of the engine that has the containers, and would keep them when they stop."""
+    """Return the socket of the engine that has the containers, and would start them again in any case."""
     for socket_path in containers.engine_sockets():
         try:
             is_temporary = any(is_removed_when_stopped(socket_path, container_id) for container_id in container_ids)
+            version = read_engine_version(socket_path)
         except (OSError, ValueError):
             continue
         if is_temporary:
             # A systemd unit or a script usually waits for such a container, and cleans up as soon as it stops.
             raise Refused(f"the container {name} was started with --rm, so it may not start again", hint=_COMMAND_HINT)
+        if not finishes_restart_alone(version):
+            raise Refused(
+                f"the engine of the container {name} might leave it stopped if raftchaos were killed in the restart",
+                hint=f"use Docker 24.0.7 or later, or {_COMMAND_HINT}",
+            )
         return socket_path
-    raise Refused(f"neither Docker nor Podman answered for the container {name}", hint=_COMMAND_HINT)
+    raise Refused(f"no container engine answered for the container {name}", hint=_COMMAND_HINT)
+
+
+def finishes_restart_alone(version: EngineVersion) -> bool:
+    """Return whether an engine is known to finish a restart after its client has gone. Podman does not promise it."""
+    return version.is_docker and not _FIRST_ABANDONING_DOCKER <= version.number < _FIRST_REPAIRED_DOCKER
 
 
 class RestartWatch(Protocol):

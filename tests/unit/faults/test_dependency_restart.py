@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 from raftchaos.common.errors import InjectionFailed
-from raftchaos.common.network.container_engine import is_removed_when_stopped
+from raftchaos.common.network.container_engine import is_removed_when_stopped, parse_engine_version
 from raftchaos.faults.process import dependency_restart
 from raftchaos.faults.process.container_restart import restart_containers
-from raftchaos.faults.process.dependency_restart import ConnectionWatch
+from raftchaos.faults.process.dependency_restart import ConnectionWatch, finishes_restart_alone
 
 _TIMEOUT_SECONDS = 30
 
@@ -63,6 +63,22 @@ def test_the_engine_says_which_containers_it_would_remove(engine: tuple[str, lis
     assert not is_removed_when_stopped(path, "kept")
     with pytest.raises(ValueError, match="404"):
         is_removed_when_stopped(path, "unknown")
+
+
+@pytest.mark.parametrize(
+    ("name", "version", "is_accepted"),
+    [
+        ("Engine", "20.10.24+dfsg1", True),
+        ("Engine", "23.0.0", False),
+        ("Engine", "24.0.6", False),
+        ("Engine", "24.0.7", True),
+        ("Engine", "29.1.0-rc.1", True),
+        ("Podman Engine", "5.4.2", False),
+    ],
+)
+def test_only_an_engine_that_finishes_a_restart_alone_is_asked(name: str, version: str, is_accepted: bool) -> None:
+    engine_version = parse_engine_version({"Components": [{"Name": name, "Version": version}]})
+    assert finishes_restart_alone(engine_version) is is_accepted
 
 
 def test_a_restart_between_two_polls_is_seen() -> None:
