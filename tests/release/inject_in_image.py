@@ -6,25 +6,35 @@ It prints a JSON object with the outcome of each case. It can import only raftch
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
+import shutil
+import socket
 import subprocess
 import sys
 import tempfile
+import threading
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.faults.base import NodeContext
 from raftchaos.faults.spec.safeguards import SELF_HARM
+from tests.support.host import echo_program, name_server
 from tests.support.host.fault_driver import FaultDriver
 
 WORKS: Final = "works"
 UNAVAILABLE: Final = "unavailable: "
+_OWN_ADDRESS: Final = "10.77.0.1"
+_CALLER_UID: Final = 2001
 _REMOTE_HOST: Final = "10.77.0.2"
+_TIMEOUT_SECONDS: Final = 60
 _MEBIBYTE: Final = 1024 * 1024
 _TARGET_PROCESS: Final = {"commandLine": "sleep 601"}
 
 CASES: Final[list[tuple[str, dict[str, Any]]]] = [
+    ("address_change", {"service": "caller", "dependency": f"{_OWN_ADDRESS}:8000", "name": "store.test"}),
     ("clock_offset", {"command": ["clock"]}),
     ("cpu_load", {"workers": 1, "percent": 10}),
     ("custom", {"plugin": "plugin"}),
@@ -65,8 +75,32 @@ def _prepare_machine(plugins: Path) -> None:
     for name, script in _PLUGINS.items():
         (plugins / name).write_text(f"#!/bin/sh\n{script}\n")
         (plugins / name).chmod(0o755)
-    commands = "link add wire type veth peer name other\naddress add 10.77.0.1/24 dev wire\nlink set wire up\n"
-    subprocess.run(["ip", "-batch", "-"], input=commands, text=True, check=True)
+    commands = [
+        "link add wire type veth peer name other",
+        f"address add {_OWN_ADDRESS}/24 dev wire",
+        "link set wire up",
+        "link set lo up",
+    ]
+    subprocess.run(["ip", "-batch", "-"], input="\n".join(commands), text=True, check=True)
+
+
+@contextlib.contextmanager
+def _calling_service() -> Iterator[None]:
+    """Run the service `caller`, the server to which it is connected, and the name server at the default address."""
+    with contextlib.ExitStack() as stack:
+        names = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+        names.bind(("127.0.0.1", 53))
+        threading.Thread(target=name_server.serve, args=(names, _OWN_ADDRESS, 30), daemon=True).start()
+        server = stack.enter_context(socket.create_server((_OWN_ADDRESS, 8000)))
+        server.settimeout(_TIMEOUT_SECONDS)
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        folder.chmod(0o755)
+        script = shutil.copy(echo_program.__file__, folder / "caller.py")
+        command = [sys.executable, str(script), "call", _OWN_ADDRESS, "8000"]
+        caller = stack.enter_context(subprocess.Popen(command, user=_CALLER_UID, stdout=subprocess.DEVNULL))
+        stack.callback(caller.kill)
+        stack.enter_context(server.accept()[0])
+        yield
 
 
 async def _try_fault(fault_type: str, parameters: dict[str, Any], folder: Path) -> str:
@@ -89,7 +123,8 @@ def main() -> None:
     """Try all cases, and print their outcomes."""
     with tempfile.TemporaryDirectory() as folder, subprocess.Popen(["sleep", "601"]) as target:
         _prepare_machine(Path(folder) / "plugins")
-        outcomes = {case_name(*case): asyncio.run(_try_fault(*case, Path(folder))) for case in CASES}
+        with _calling_service():
+            outcomes = {case_name(*case): asyncio.run(_try_fault(*case, Path(folder))) for case in CASES}
         target.kill()
     json.dump(outcomes, sys.stdout)
 

@@ -31,13 +31,18 @@ def respond(query: bytes, address: str, ttl_seconds: int) -> bytes:
     return _HEADER.pack(query[:2], _RESPONSE_FLAGS, 1, 1, 0, 0) + question + record + parsed.packed
 
 
-def _serve(listen_address: str, address: str, ttl_seconds: int) -> None:
+def serve(server: socket.socket, address: str, ttl_seconds: int) -> None:
+    """Answer the queries at a bound socket, forever."""
+    while True:
+        query, client = server.recvfrom(512)
+        server.sendto(respond(query, address, ttl_seconds), client)
+
+
+def _main(listen_address: str, address: str, ttl_seconds: int) -> None:
     with socket.socket(socket.AF_INET6 if ":" in listen_address else socket.AF_INET, socket.SOCK_DGRAM) as server:
         server.bind((listen_address, 53))
-        while True:
-            query, client = server.recvfrom(512)
-            server.sendto(respond(query, address, ttl_seconds), client)
+        serve(server, address, ttl_seconds)
 
 
 if __name__ == "__main__":
-    _serve(sys.argv[1], sys.argv[2], int(sys.argv[3]))
+    _main(sys.argv[1], sys.argv[2], int(sys.argv[3]))
