@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from typing import assert_never
+from typing import Final, assert_never
 
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding
 from raftchaos.reports import fixes
+
+_STATUSES_OF_A_STOP: Final = (None, 0, -15, -9, 128 + 15, 128 + 9)
+"""The statuses that a process may have after SIGTERM or SIGKILL, also as a shell or the JVM reports them."""
 
 
 def describe_finding(finding: ServiceFinding) -> str:
@@ -91,8 +94,10 @@ def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - on
         case ServiceCause.REQUESTS_HUNG:
             return fixes.add_timeout(dependency)
         case ServiceCause.RESTARTED:
-            return f"If the exit is not deliberate, work in progress may be lost. {fixes.keep_running(dependency)}"
-        case ServiceCause.CRASHED | ServiceCause.EXITED:
+            return f"If the exit is not deliberate, work in progress may be lost. {_exit_advice(finding, dependency)}"
+        case ServiceCause.CRASHED:
+            return _exit_advice(finding, dependency)
+        case ServiceCause.EXITED:
             return fixes.keep_running(dependency)
         case ServiceCause.RECOVERED_LATE:
             return f"{fixes.recover_sooner()} If this time is acceptable, raise `recoveryTimeoutSeconds`."
@@ -120,6 +125,16 @@ def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - on
             return "Repair or restart the service."
         case _:
             assert_never(finding.cause)
+
+
+def _exit_advice(finding: ServiceFinding, dependency: str) -> str:
+    """Return the advice for an exit, which a supervisor may have caused unless the status rules that out."""
+    if finding.exit_status not in _STATUSES_OF_A_STOP:
+        return fixes.keep_running(dependency)
+    return (
+        f"{fixes.keep_running(dependency)} If the log has no error, a supervisor may have stopped the service: its "
+        f"liveness check must not need {dependency}."
+    )
 
 
 def _exit(finding: ServiceFinding) -> str:
