@@ -147,7 +147,9 @@ class TaskCalls(ClientBase):
 
         attempt_timeout = limits.FANOUT_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
         query = {"soFar": "true"} if so_far else {}
-        if not anomalies:
+        if anomalies:  # The peer asks its own analyst, and then those of the other nodes.
+            attempt_timeout += limits.ANALYST_QUERY_TIMEOUT + limits.FANOUT_TIMEOUT
+        else:
             query["anomalies"] = "false"
         if moved_metrics:
             attempt_timeout += limits.MOVED_METRICS_TIMEOUT

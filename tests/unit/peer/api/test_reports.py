@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import aiohttp
@@ -10,6 +11,7 @@ import pytest
 from raftchaos.cluster.state_machine.commands import NodeFailed
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.cluster.task_records.task_history import TaskRecord, TaskWithRuns, build_record
+from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.records.record import unpack
 from tests.support.api.plain_http import insecure_client
@@ -51,6 +53,21 @@ async def test_a_report_has_the_whole_task_and_names_the_missing_nodes(
     assert served.peers[0].asked[-1][1]["includeTask"] == "false", (
         "this peer has the experiment, so it does not request it"
     )
+
+
+async def test_a_client_waits_for_a_report_as_long_as_the_analyst_may_take(
+    served: ServedPeers, document: dict[str, object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def find_anomalies_slowly(*_: object) -> tuple[()]:
+        await asyncio.sleep(0.5)
+        return ()
+
+    await _run_to_end(served, document)
+    monkeypatch.setattr("raftchaos.peer.api.handlers.reports._anomalies_during", find_anomalies_slowly)
+    monkeypatch.setattr("raftchaos.cluster.client.tasks.ATTEMPT_TIMEOUT_SECONDS", 0.1)
+    monkeypatch.setattr(limits, "FANOUT_TIMEOUT", 0.1)
+    report = await served.client.report("t", moved_metrics=False)
+    assert report.anomalies == ()
 
 
 async def test_a_peer_sends_its_record_to_other_peers(served: ServedPeers, document: dict[str, object]) -> None:
