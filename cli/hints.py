@@ -121,6 +121,8 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
                 return [f"{warning}, and probe a page that needs it" for warning in warnings]
             if proxy_hints := unreached_request_hints(view) or await _bypassed_proxy_hints(client, view):
                 return proxy_hints
+        if any(fault.common.dependency for step in view.steps for fault in step.faults):
+            return ["the fault affected nothing: make sure that the service calls the dependency meanwhile"]
         return ["the fault affected nothing: make sure that your service uses its target (see `raftchaos proxy list`)"]
     if category is ReasonCategory.UNHEALTHY_BASELINE:
         errors_before = await initial_errors

@@ -47,6 +47,11 @@ def recover_sooner() -> str:
     )
 
 
+def run_alone() -> str:
+    """Return the fix for an experiment whose failure may stem from the faults of another one."""
+    return "Repeat the experiment while no other one is running. Only then does a failure count."
+
+
 def restore_state(names: str) -> str:
     """Return the fix for a service whose requests keep failing, when nothing shows which of the usual causes it is."""
     return (
@@ -61,7 +66,8 @@ def keep_reconnecting(names: str) -> str:
     return (
         f"Let the client for {names} reconnect without a limit on its attempts, and limit its backoff and the "
         "time for which a circuit breaker stays open. Check that its pool discards a closed connection, and that no "
-        "error ends the thread or task that uses it."
+        "error ends the thread or task that uses it. If the client pauses for longer on purpose, raise "
+        "`recoveryTimeoutSeconds`."
     )
 
 

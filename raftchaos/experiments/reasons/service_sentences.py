@@ -29,7 +29,7 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
         case ServiceCause.REQUESTS_WELL:
             return f"{finding.count} requests met the fault, such as {subject}, and all answers were as good as before"
         case ServiceCause.WORK_RESUMED:
-            return "the service's work resumed, but whether jobs were lost was not checked"
+            return "the service's work resumed, which alone does not show that no job was lost"
         case ServiceCause.ANSWERS_FAILED:
             return f"{share} for {subject} failed"
         case ServiceCause.ANSWERS_LATE:
@@ -58,11 +58,11 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
         case ServiceCause.NO_TRAFFIC:
             return "the service had no requests or work that met the fault"
         case ServiceCause.FAULT_NOT_MET:
-            return f"{finding.total} requests were well, such as {subject}, but none was seen to call the dependency"
+            return f"{finding.total} requests succeeded, such as {subject}, but none was seen to call the dependency"
         case ServiceCause.ANSWERS_UNREADABLE:
             return "the service's answers could not be judged, because its clients do not use plain HTTP"
         case ServiceCause.TOO_FEW_REQUESTS:
-            return f"there were too few requests for {subject} to show whether it is well"
+            return f"there were too few requests for {subject} to show whether it works"
         case ServiceCause.WORK_NOT_SEEN:
             return f"there were few or no more {subject} for {duration}, but there may have been no work"
         case ServiceCause.PRODUCER_MAY_HAVE_PAUSED:

@@ -50,3 +50,16 @@ async def test_a_fault_that_was_too_weak_is_not_said_to_have_affected_nothing() 
     view = task(verdict="inconclusive", reasonCategory="noEvidence", reasons=[reason_view(reason)])
     async with Client(["127.0.0.1:1"]) as client:
         assert await collect_corrections(client, asyncio.sleep(0), [view]) == []
+
+
+async def test_a_fault_on_a_discovered_dependency_gets_no_hint_about_proxies() -> None:
+    fault = {"type": "network_delay", "parameters": {"service": "shop", "dependency": "redis"}}
+    view = task(
+        verdict="inconclusive",
+        reasonCategory="noEvidence",
+        steps=[step(name="slow", faults=[fault])],
+        reasons=[reason_view(FaultAffectedNothing("network_delay", "slow"))],
+    )
+    async with Client(["127.0.0.1:1"], timeout=0.1) as client:
+        (hint,) = await collect_corrections(client, asyncio.sleep(0), [view])
+    assert "calls the dependency" in hint

@@ -29,6 +29,7 @@ from raftchaos.experiments.state.resolved import AssertionKind
 from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.probes.results.probe_failures import SequenceFailed, SlowResponse
 from raftchaos.probes.spec.resolved import LAGGING_PROBE_TYPES, SourcePolicy
+from raftchaos.reports import fixes
 
 _NOT_RECOVERED_CODE: Final = "notRecovered"
 _STUCK_CODE: Final = "notRecoveredUnderFault"
@@ -39,6 +40,7 @@ _SURVIVED_CODE: Final = "faultsSurvived"
 _NO_OPEN_CONNECTION_CODE: Final = "noOpenConnection"
 _STAYED_DOWN_CODE: Final = "dependencyStayedDown"
 _INAPPLICABLE_CODE: Final = "errorsDoNotApply"
+_OTHER_TASKS_CODE: Final = "otherTasksActive"
 _RecoveryDiagnosis = ProcessExited | NoReconnect | NoRecoveryUnderFault | SlowRecovery
 _OUTCOMES: Final = {
     ServiceResult.SURVIVED: CellOutcome.SURVIVED,
@@ -51,7 +53,12 @@ _SIGNS_OF_STOPPED_WORK: Final = (
     ServiceCause.WORK_NOT_SEEN,
     ServiceCause.PRODUCER_MAY_HAVE_PAUSED,
     ServiceCause.PROCESS_MISSING,
+    ServiceCause.EXITED,
+    ServiceCause.NOT_RECONNECTED,
+    ServiceCause.STILL_FAILING,
+    ServiceCause.WORK_STOPPED,
 )
+"""A confounder leaves it unknown why a service has stopped, but the service is still unfit for another experiment."""
 
 
 def build_matrix(positions: Mapping[str, CellPosition], reports: Iterable[TaskReport]) -> list[MatrixCell]:
@@ -125,6 +132,8 @@ def _advice(report: TaskReport, outcome: CellOutcome) -> str | None:
         if outcome is CellOutcome.NOT_RECOVERED:  # That matters more than the errors during the fault.
             diagnoses = tuple(reported for reported in diagnoses if isinstance(reported.diagnosis, _RecoveryDiagnosis))
         return diagnoses[0].advice if diagnoses else None
+    if task.verdict is Verdict.INCONCLUSIVE and _was_disturbed_by_other_tasks(report):
+        return fixes.run_alone()
     if observed is None:
         return None
     if task.verdict in (Verdict.PASSED, Verdict.FAILED):
@@ -133,6 +142,12 @@ def _advice(report: TaskReport, outcome: CellOutcome) -> str | None:
     is_main_reason = bool(task.reasons) and observed.probe in task.reasons[0].probes
     was_idle = task.reason_category is ReasonCategory.NO_EVIDENCE and observed.cause is ServiceCause.NO_TRAFFIC
     return observed.advice if observed.result is ServiceResult.UNKNOWN and (is_main_reason or was_idle) else None
+
+
+def _was_disturbed_by_other_tasks(report: TaskReport) -> bool:
+    """Return whether the main reason for the verdict is that the faults of other experiments may explain a breach."""
+    confounders = (reason.facts.get("interference", {}) for reason in report.task.reasons[:1])
+    return any(confounder.get("code") == _OTHER_TASKS_CODE for confounder in confounders)
 
 
 def _has_unchecked_work(position: CellPosition, report: TaskReport, outcome: CellOutcome) -> bool:

@@ -9,13 +9,14 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
+from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, NoOpenConnection
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
 from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect, RedirectErrorsIgnored
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
-from raftchaos.experiments.reasons.steady_state import NotRecoveredUnderFault
+from raftchaos.experiments.reasons.steady_state import Confounded, NotRecoveredUnderFault, OtherTasksActive
 from raftchaos.experiments.report.junit import MissingReport, experiment_suite
 from raftchaos.experiments.report.matrix import formats, text
 from raftchaos.experiments.report.matrix.cells import build_matrix, judge_cell
@@ -150,6 +151,19 @@ def test_a_cell_that_could_not_tell_says_why(cause: ServiceCause, stops_the_run:
     remark = text.remark_on(judge_cell(DOWN, report))
     assert remark is not None
     assert (observed.text in remark.text, remark.advice) == (True, observed.advice)
+    assert judge_cell(DOWN, report).is_service_broken == stops_the_run
+
+
+@pytest.mark.parametrize(
+    ("cause", "stops_the_run"),
+    [(ServiceCause.REQUESTS_HUNG, False), (ServiceCause.NOT_RECONNECTED, True), (ServiceCause.EXITED, True)],
+)
+def test_a_failure_beside_another_experiment_is_to_be_repeated_alone(cause: ServiceCause, stops_the_run: bool) -> None:
+    observed = observation(ServiceResult.UNKNOWN, cause)
+    failure = ServiceFinding(observed.probe, ServiceResult.NOT_RECOVERED, cause, is_failure=True)
+    reason = Confounded(failure, OtherTasksActive(NameSample(("other",), 1)))
+    report = with_reason(recovered(Verdict.INCONCLUSIVE, None, observed), reason)
+    assert advice_on(report) == fixes.run_alone()
     assert judge_cell(DOWN, report).is_service_broken == stops_the_run
 
 
