@@ -265,6 +265,8 @@ class WaitOptions(NamedTuple):
     """The experiments that have a cell in the dependency matrix."""
     resume: bool
     """Whether the cells keep the results that the latest run has reached."""
+    repaired: tuple[str, ...]
+    """The services that this run has left broken, and that the user has repaired since."""
 
     def table_cells(self, reports: Iterable[TaskReport | MissingReport]) -> list[MatrixCell]:
         """Return the cells of the run's table, or none if it has no table."""
@@ -332,7 +334,7 @@ async def _resume(
     """Add the results that the latest run has reached to `finished` and `reports`."""
     matrix = options.matrix
     await _wait_for_overlapping_tasks(client, list(matrix.positions), options)  # One may have outlived its command.
-    kept_reports = await matrix.resume(client, anomalies=bool(options.reports))
+    kept_reports = await matrix.resume(client, options.repaired, anomalies=bool(options.reports))
     if kept_reports is None:
         print_note("The cluster knows no earlier run of these experiments, so all of them run.")
         return
@@ -360,10 +362,7 @@ async def _run_in_turn(
     for experiment in matrix.ordered(experiments):
         if experiment.name in resumed_names or matrix.is_blocked(experiment.name):
             continue
-        await _wait_for_overlapping_tasks(client, [experiment.name], options)
-        run_experiment = partial(
-            _run_group, client, [matrix.stamped(experiment)], documents, options, finished, reports
-        )
+        run_experiment = partial(_run_alone, client, matrix.stamped(experiment), documents, options, finished, reports)
         try:
             await (repeat_while_too_slow(run_experiment) if matrix.has_table else run_experiment())
         except (Refused, NotFound) as error:
@@ -374,6 +373,24 @@ async def _run_in_turn(
         matrix.note_report(reports[experiment.name])
     if refusals and not finished:
         raise refusals[0]
+
+
+async def _run_alone(
+    client: Client,
+    experiment: Document,
+    documents: Sequence[Document],
+    options: WaitOptions,
+    finished: list[TaskView],
+    reports: dict[str, TaskReport | MissingReport],
+) -> None:
+    """Run an experiment once no overlapping cell is running. The cluster refuses it if another run was quicker."""
+    while True:
+        await _wait_for_overlapping_tasks(client, [experiment.name], options)
+        try:
+            return await _run_group(client, [experiment], documents, options, finished, reports)
+        except Refused as error:
+            if isinstance(error, Halted) or not await options.matrix.refresh(client, [experiment.name]):
+                raise
 
 
 async def _wait_for_overlapping_tasks(client: Client, experiments: Sequence[str], options: WaitOptions) -> None:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from typing import assert_never
+from typing import Final, assert_never
 
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding
 from raftchaos.reports import fixes
+
+_STATUSES_OF_A_STOP: Final = (None, 0, -15, -9, 128 + 15, 128 + 9)
+"""The statuses that a process may have after SIGTERM or SIGKILL, also as a shell or the JVM reports them."""
 
 
 def describe_finding(finding: ServiceFinding) -> str:
@@ -26,7 +29,7 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
         case ServiceCause.REQUESTS_WELL:
             return f"{finding.count} requests met the fault, such as {subject}, and all answers were as good as before"
         case ServiceCause.WORK_RESUMED:
-            return "the service's work resumed, but whether jobs were lost was not checked"
+            return "the service's work resumed, which alone does not show that no job was lost"
         case ServiceCause.ANSWERS_FAILED:
             return f"{share} for {subject} failed"
         case ServiceCause.ANSWERS_LATE:
@@ -50,14 +53,16 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             return f"there were no more {subject} for {duration}, and the service no longer tries to connect"
         case ServiceCause.KEPT_DEAD_CONNECTIONS:
             return f"the service still relied on its old connections after {duration}"
+        case ServiceCause.KEPT_READ_ONLY_CONNECTIONS:
+            return f"the service still kept connections that refuse its writes after {duration}"
         case ServiceCause.NO_TRAFFIC:
             return "the service had no requests or work that met the fault"
         case ServiceCause.FAULT_NOT_MET:
-            return f"{finding.total} requests were well, such as {subject}, but none was seen to call the dependency"
+            return f"{finding.total} requests succeeded, such as {subject}, but none was seen to call the dependency"
         case ServiceCause.ANSWERS_UNREADABLE:
             return "the service's answers could not be judged, because its clients do not use plain HTTP"
         case ServiceCause.TOO_FEW_REQUESTS:
-            return f"there were too few requests for {subject} to show whether it has recovered"
+            return f"there were too few requests for {subject} to show whether it works"
         case ServiceCause.WORK_NOT_SEEN:
             return f"there were few or no more {subject} for {duration}, but there may have been no work"
         case ServiceCause.PRODUCER_MAY_HAVE_PAUSED:
@@ -89,8 +94,10 @@ def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - on
         case ServiceCause.REQUESTS_HUNG:
             return fixes.add_timeout(dependency)
         case ServiceCause.RESTARTED:
-            return f"If the exit is not deliberate, work in progress may be lost. {fixes.keep_running(dependency)}"
-        case ServiceCause.CRASHED | ServiceCause.EXITED:
+            return f"If the exit is not deliberate, work in progress may be lost. {_exit_advice(finding, dependency)}"
+        case ServiceCause.CRASHED:
+            return _exit_advice(finding, dependency)
+        case ServiceCause.EXITED:
             return fixes.keep_running(dependency)
         case ServiceCause.RECOVERED_LATE:
             return f"{fixes.recover_sooner()} If this time is acceptable, raise `recoveryTimeoutSeconds`."
@@ -102,12 +109,14 @@ def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - on
             return fixes.keep_reconnecting(dependency)
         case ServiceCause.KEPT_DEAD_CONNECTIONS:
             return fixes.leave_old_connections(dependency)
+        case ServiceCause.KEPT_READ_ONLY_CONNECTIONS:
+            return fixes.discard_read_only_connections(dependency)
         case ServiceCause.NO_TRAFFIC | ServiceCause.TOO_FEW_REQUESTS:
             return f"Run the experiment while the service is in use, or probe a page that calls {dependency}."
         case ServiceCause.FAULT_NOT_MET:
             return f"These requests are cached, or do not need {dependency}. Probe a page that calls it every time."
         case ServiceCause.ANSWERS_UNREADABLE:
-            return "Probe the service's pages or objectives, and remove `chaos` from the `during` of this probe."
+            return f"Probe a page that calls {dependency}, as `raftchaos init --force --url URL` does."
         case ServiceCause.WORK_NOT_SEEN | ServiceCause.PRODUCER_MAY_HAVE_PAUSED | ServiceCause.PROCESS_MISSING:
             return "Check that the service still does its work. If it does, run the experiment under steady traffic."
         case ServiceCause.NOT_OBSERVED | ServiceCause.STILL_OBSERVING:
@@ -116,6 +125,16 @@ def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - on
             return "Repair or restart the service."
         case _:
             assert_never(finding.cause)
+
+
+def _exit_advice(finding: ServiceFinding, dependency: str) -> str:
+    """Return the advice for an exit, which a supervisor may have caused unless the status rules that out."""
+    if finding.exit_status not in _STATUSES_OF_A_STOP:
+        return fixes.keep_running(dependency)
+    return (
+        f"{fixes.keep_running(dependency)} If the log has no error, a supervisor may have stopped the service: its "
+        f"liveness check must not need {dependency}."
+    )
 
 
 def _exit(finding: ServiceFinding) -> str:

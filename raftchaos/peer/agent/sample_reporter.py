@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
-from raftchaos.common.records.record import from_plain
+from raftchaos.common.records.record import from_plain, pack
 from raftchaos.experiments.evaluation.samples import (
     AssertionSource,
     ClientTrafficSource,
@@ -48,6 +48,7 @@ from raftchaos.faults.observation.instances import Observation
 from raftchaos.faults.selection.model import Selection
 from raftchaos.peer.agent.call_timing import CallTimingSampler
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.service_baselines import ServiceBaselines, WatchingProbe
 from raftchaos.peer.agent.wakeups import wait_for_event
 from raftchaos.probes.catalog import health, service, traffic
 from raftchaos.probes.results.metric_timing import MetricReading
@@ -67,6 +68,7 @@ from raftchaos.probes.traffic.call_log import RequestPeriod
 from raftchaos.probes.traffic.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketArrivals, BucketClock
 
 _MAX_BUFFERED_SAMPLES: Final = 20_000  # Beyond this, the oldest are dropped and never reach a new leader.
+_MAX_BUFFERED_ACTIVITY_BYTES: Final = 8 * 1024 * 1024  # The same for encoded records: ten minutes of the largest.
 _MAX_SAMPLES_PER_MESSAGE: Final = 1_000
 _MAX_ACTIVITIES_PER_MESSAGE: Final = 100  # Each may take 15 KB, and the message shares a connection with Raft.
 _ACK_TIMEOUT_SECONDS: Final = 1.0  # Unacknowledged samples are sent again after this time.
@@ -193,7 +195,8 @@ class SampleReporter:
         self._set_observations = set_observations
         self._set_loads = set_loads
         self._latest_health = latest_health
-        self._samples: deque[TaskSample] = deque(maxlen=_MAX_BUFFERED_SAMPLES)
+        self._samples: deque[TaskSample] = deque()
+        self._activity_bytes = 0
         self._cached_samples: tuple[TaskSample, ...] = ()
         self._last_number = 0  # The sequence number of the newest sample. Samples are numbered from 1.
         # The name and Raft term of the leader that gets the samples.
@@ -207,6 +210,8 @@ class SampleReporter:
         self._last_inputs: tuple[object, object] = None, None  # The tasks and nodes at the last refresh.
         self._tasks: dict[str, Task] = {}  # Excludes tasks that await approval, which may take days.
         self._probe_sources: dict[str, tuple[str, ProbeSource]] = {}
+        self._service_probes: dict[str, WatchingProbe] = {}
+        self._service_baselines = ServiceBaselines()
         self._traffic_probes: dict[tuple[str, int], TrafficProbe] = {}
         self._health_thresholds: dict[tuple[str, int], float] = {}
         self._last_health_reading_number = 0
@@ -334,13 +339,17 @@ class SampleReporter:
 
     def on_observation(self, key: str, result: ServiceActivity | ServiceNotObservable) -> None:
         """Record the second that has just ended for an instance that a `service` probe watches."""
-        if key not in self._probe_sources:
+        if key not in self._service_probes:
             return
-        if isinstance(result, ServiceActivity):
-            sample = ProbeSample(self._now_ms(), ((0, 0),), service_activity=result)
-        else:
-            sample = ProbeSample(self._now_ms(), ((0, 0),), result)
-        self._add(*self._probe_sources[key], sample)
+        now_ms = self._now_ms()
+        if isinstance(result, ServiceNotObservable):
+            self._add(*self._probe_sources[key], ProbeSample(now_ms, ((0, 0),), result))
+            return
+        records = (*self._service_baselines.add(self._service_probes[key], result, now_ms), result)
+        # Earlier records get the seconds just before this one, since a gap would look like a pause in the work.
+        for age_seconds, record in zip(reversed(range(len(records))), records, strict=True):
+            sample = ProbeSample(now_ms - 1000 * age_seconds, ((0, 0),), service_activity=record)
+            self._add(*self._probe_sources[key], sample)
 
     def on_probe_request(self, key: str, period: RequestPeriod) -> None:
         """Record when a check of a probe was in progress, on the boot clock."""
@@ -368,6 +377,9 @@ class SampleReporter:
 
     def _append(self, sample: TaskSample) -> None:
         self._samples.append(sample)
+        self._activity_bytes += _activity_bytes_of(sample)
+        while len(self._samples) > _MAX_BUFFERED_SAMPLES or self._activity_bytes > _MAX_BUFFERED_ACTIVITY_BYTES:
+            self._activity_bytes -= _activity_bytes_of(self._samples.popleft())
         self._cached_samples = ()
         self._last_number += 1
         self._wake.set()
@@ -384,13 +396,13 @@ class SampleReporter:
             return
         self._last_inputs = state.tasks, state.nodes
         probes: dict[str, ResolvedProbe] = {}
-        observations: dict[str, Observation] = {}
         loads: dict[str, ResolvedLoad] = {}
         write_audits: dict[str, WriteAuditRequest] = {}
         previous_traffic_probes = self._traffic_probes
         self._traffic_probes = {}
         self._health_thresholds = {}
         self._probe_sources = {}
+        self._service_probes = {}
         self._tasks = {
             task_id: task for task_id, task in state.tasks.items() if task.status is not TaskStatus.AWAITING_APPROVAL
         }
@@ -406,8 +418,9 @@ class SampleReporter:
                 elif probe.type == health.PROBE.type:
                     self._health_thresholds[task_id, index] = from_plain(probe.expect, health.HealthExpected).above
                 elif probe.type == service.PROBE.type:
-                    observations[f"{task_id}/{index}"] = _observation_of(probe, task)
-                    self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
+                    key = f"{task_id}/{index}"
+                    self._service_probes[key] = _watching_probe(key, probe, task)
+                    self._probe_sources[key] = task_id, ProbeSource(index)
                 else:
                     probes[f"{task_id}/{index}"] = probe
                     self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
@@ -431,11 +444,13 @@ class SampleReporter:
         self._extend(self._call_timing_sampler.update_tasks(self._tasks))
         self._set_baselines(*_baselines_by_key(self._tasks.values()))
         self._set_probes(probes)
-        self._set_observations(observations)
+        self._service_baselines.set_running_probes(self._service_probes, self._now_ms())
+        self._set_observations({key: probe.observation for key, probe in self._service_probes.items()})
         self._set_write_audits(write_audits)
         self._set_loads(loads)
         if not self._tasks:
             self._samples.clear()
+            self._activity_bytes = 0
             self._cached_samples = ()
 
     def _start_traffic_probe(self, task_id: str, index: int, probe: ResolvedProbe) -> TrafficProbe:
@@ -482,6 +497,22 @@ class SampleReporter:
         if (sender, message.term) == self._leader and message.incarnation == self._peer.incarnation:
             self._acked_number = max(self._acked_number, min(message.last_sequence_number, self._last_number))
             self._wake.set()
+
+
+def _activity_bytes_of(task_sample: TaskSample) -> int:
+    """Return the encoded size of a sample's record of a service, which may be a hundred times that of other samples."""
+    activity = task_sample.sample.service_activity
+    return 0 if activity is None else len(pack(activity))
+
+
+def _watching_probe(key: str, probe: ResolvedProbe, task: Task) -> WatchingProbe:
+    cell = task.orchestration.cell
+    return WatchingProbe(
+        key=key,
+        observation=_observation_of(probe, task),
+        run_started_ms=None if cell is None else cell.run_started_ms,
+        has_task_started=task.started_ms > 0,
+    )
 
 
 def _observation_of(probe: ResolvedProbe, task: Task) -> Observation:

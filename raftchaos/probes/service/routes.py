@@ -1,4 +1,8 @@
-"""Turns the paths of a service's real requests into a few templates, which may leave the host."""
+"""Turns the paths of a service's real requests into a few templates, which may leave the host.
+
+Nothing in a request tells a programmer's word from a user's name, so a template shows only the common words of
+`route_words`. Any other word is masked, as in `se*****`, which the service's developers can still recognize.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,9 @@ import re
 from typing import Final
 
 from raftchaos.probes.results.service_activity import MAX_ROUTES, OTHER_ROUTES
+from raftchaos.probes.service.route_words import is_common_word
 
+_MAX_SHOWN_LETTERS: Final = 2
 _PLACEHOLDER: Final = "{id}"
 _WORD_SEGMENT: Final = re.compile(rb"[A-Za-z][a-z]{0,14}(?:[-_.][a-z]{1,15})?|v[0-9]{1,2}")
 """A segment that a programmer may have written, such as `sign_in` or `v2`. Any other may be an ID or a token."""
@@ -50,7 +56,7 @@ class RouteNames:
         segments = [segment for segment in path.split(b"/") if segment]
         template = ""
         for segment in segments[:_MAX_SEGMENTS]:
-            template += f"/{segment.decode() if self._is_word(template, segment) else _PLACEHOLDER}"
+            template += f"/{_shown(segment) if self._is_word(template, segment) else _PLACEHOLDER}"
         return f"{template}/..." if len(segments) > _MAX_SEGMENTS else template
 
     def _is_word(self, parent: str, segment: bytes) -> bool:
@@ -62,3 +68,11 @@ class RouteNames:
             words.add(segment)
             self._words_by_parent[parent] = words
         return segment in words
+
+
+def _shown(word: bytes) -> str:
+    """Return a common word as it is. Of any other, show the length, and less than half of the letters."""
+    if is_common_word(word):
+        return word.decode()
+    shown_letters = min(_MAX_SHOWN_LETTERS, (len(word) - 1) // 2)
+    return word[:shown_letters].decode().ljust(len(word), "*")

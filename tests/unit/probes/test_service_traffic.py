@@ -164,8 +164,16 @@ def test_a_request_is_pending_until_its_final_answer(wire: Wire) -> None:
     client.send(b"HTTP/1.1 503 Unavailable\r\n\r\n")
     client.receive(REQUEST)
     client.send(b"HTTP/1.1 404 Not Found\r\n\r\n")
-    expected = RouteActivity(ROUTE, good=1, server_errors=1, with_calls=1, total_ms=1000, slowest_ms=1000)
+    expected = RouteActivity(ROUTE, good=1, server_errors=1, with_calls=1, total_ms=1000, slowest_ms=1000, declined=1)
     assert wire.report().routes == (expected,)
+
+
+@pytest.mark.parametrize(("status", "declined"), [(204, 0), (302, 1), (304, 0), (429, 1)])
+def test_redirects_and_client_errors_are_told_from_successes(wire: Wire, status: int, declined: int) -> None:
+    client = wire.client()
+    client.receive(REQUEST)
+    client.send(b"HTTP/1.1 %d Text\r\n\r\n" % status)
+    assert wire.report().routes == (RouteActivity(ROUTE, good=1, declined=declined),)
 
 
 @pytest.mark.parametrize("flags", [FIN | ACK, RST])
@@ -232,13 +240,16 @@ def test_a_new_address_that_a_fault_gives_out_is_the_dependencys(version: int) -
         (b"/", "/"),
         (b"/api/v2/sign_in/", "/api/v2/sign_in"),
         (b"/users/alice@example.com/orders/17", "/users/{id}/orders/{id}"),
+        (b"/users/alice", "/users/al***"),
+        (b"/ann/orders", "/a**/orders"),
+        (b"/files/alice.json", "/files/al********"),
         (b"/reset/kXwQpzRt", "/reset/{id}"),
         (b"/reset/abcdefghijklmnopqrstuvwxyz", "/reset/{id}"),
-        (b"/a/b/c/d/e/f", "/a/b/c/d/..."),
+        (b"/api/shop/Cart/items/add/7", "/api/shop/Cart/items/..."),
         (b"/\xff\x1b[2J", "/{id}"),
     ],
 )
-def test_a_route_keeps_only_plain_words(path: bytes, template: str) -> None:
+def test_a_route_keeps_only_common_words(path: bytes, template: str) -> None:
     assert RouteNames().name(b"GET", path) == f"GET {template}"
 
 

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64, pack
@@ -105,14 +106,34 @@ TLS_SERVER = activity(CALLS, link((900,), (300,), **TLS_CLIENTS))
 POOL = activity(page(), CALLS, processes=3)
 SMALLER_POOL = activity(page(), CALLS, processes=2)
 FAILOVER = PeriodKind.OLD_CONNECTIONS_DEAD
+READ_ONLY = PeriodKind.OLD_CONNECTIONS_REFUSING
+PROXIED = {"keeps_received_sizes": False}
+DECLINING = activity(page(declined=2), CALLS)
+POLL = page("GET /events", good=0, with_calls=0, total_ms=0, slowest_ms=0, pending=1, oldest_pending_ms=9000)
+CACHED_BESIDE_A_POLL = activity(page(good=10, with_calls=1), POLL, CALLS)
+CHAT = activity(page("GET /events", good=1, with_calls=0, total_ms=900, slowest_ms=900), link(received=(80,)))
+RARE_ERROR = activity(page(), page("POST /orders", good=0, with_calls=1, server_errors=1), CALLS)
+RARE_SUCCESS = activity(page(), page("POST /orders", good=1, with_calls=1), CALLS)
 
 
 def worker_exit(status: int | None) -> Phase:
     return switch(activity(page(), CALLS, processes=2, ended=exited(status, is_main=False)), 1, SMALLER_POOL)
 
 
+def quiet_chat(age: int) -> ServiceActivity:
+    return activity(replace(POLL, oldest_pending_ms=1000 * (age + 1)), link())
+
+
 def stuck_call(age: int) -> ServiceActivity:
     return activity(page(), link((40,), (60,), unacknowledged_ms=1000 * age, **OLD))
+
+
+def connects_again(open_connections: int) -> Phase:
+    """Return a phase whose requests fail for 20 s, until a new connection is opened. An old one stays open."""
+    failing = activity(page(good=0, server_errors=2), link((40,), (60,), **OLD))
+    connecting = activity(page(), link((40,), (60,), attempts=1, open_connections=open_connections, **OLD))
+    well = activity(page(), link((40,), (60,), open_connections=open_connections, **OLD))
+    return lambda age: failing if age < 20 else connecting if age == 20 else well
 
 
 FAILURES = {
@@ -126,6 +147,11 @@ FAILURES = {
     "a call has no timeout": (Sample(SHOP, waiting(link()), SHOP, 20), Cause.REQUESTS_HUNG),
     "an optional dependency is needed": (
         Sample(SHOP, FAILING_SHOP, SHOP, 15, expectations=OPTIONAL),
+        Cause.ANSWERS_FAILED,
+    ),
+    "every client is turned away": (Sample(SHOP, DECLINING, DECLINING), Cause.STILL_FAILING),
+    "clients are turned away without an optional dependency": (
+        Sample(SHOP, DECLINING, SHOP, 15, expectations=OPTIONAL),
         Cause.ANSWERS_FAILED,
     ),
     "an optional dependency is waited for": (Sample(SHOP, LATE, SHOP, 15, expectations=OPTIONAL), Cause.ANSWERS_LATE),
@@ -160,6 +186,10 @@ FAILURES = {
         Sample(SHOP, stuck_call, SHOP, 130, FAILOVER),
         Cause.KEPT_DEAD_CONNECTIONS,
     ),
+    "a worker keeps a read-only connection": (
+        Sample(WORKER, activity(link((30,), (56, 200), **OLD)), WORKER, 130, READ_ONLY, PROXIED),
+        Cause.KEPT_READ_ONLY_CONNECTIONS,
+    ),
     "a pool keeps read-only connections": (
         Sample(
             SHOP,
@@ -168,12 +198,20 @@ FAILURES = {
             130,
             PeriodKind.OLD_CONNECTIONS_REFUSING,
         ),
-        Cause.KEPT_DEAD_CONNECTIONS,
+        Cause.KEPT_READ_ONLY_CONNECTIONS,
+    ),
+    "a pool grows, and hides its read-only connection": (
+        Sample(SHOP, connects_again(open_connections=2), SHOP, 130, READ_ONLY),
+        Cause.KEPT_READ_ONLY_CONNECTIONS,
     ),
 }
 
 SOUND = {
     # Answers
+    "a read-only connection is replaced late": (
+        Sample(SHOP, connects_again(open_connections=1), SHOP, 130, READ_ONLY),
+        Cause.ANSWERS_FAILED,
+    ),
     "a fallback works": (Sample(SHOP, SHOP, SHOP, 15, expectations=OPTIONAL), Cause.REQUESTS_WELL),
     "it fails only meanwhile": (Sample(SHOP, FAILING_SHOP, SHOP, 65), Cause.ANSWERS_FAILED),
     "a breaker opens for 88 s": (Sample(SHOP, FAILING_SHOP, switch(FAILING_SHOP, 88, SHOP)), Cause.ANSWERS_FAILED),
@@ -192,6 +230,17 @@ SOUND = {
         Sample(SHOP, SHOP, activity(page(), page("GET /new", good=0, server_errors=1), CALLS)),
         Cause.TOO_FEW_REQUESTS,
     ),
+    "clients are turned away meanwhile": (Sample(SHOP, DECLINING, SHOP, 15), Cause.ANSWERS_FAILED),
+    "a route always redirects": (Sample(DECLINING, DECLINING, DECLINING, 15), Cause.REQUESTS_WELL),
+    "some clients ask for what does not exist": (
+        Sample(SHOP, every(3, DECLINING, SHOP), SHOP, 65, expectations=OPTIONAL),
+        Cause.ANSWERS_FAILED,
+    ),
+    "a long poll gets no events": (Sample(CHAT, quiet_chat, CHAT, 20), Cause.ANSWERS_LATE),
+    "a rare route may need the optional dependency": (
+        Sample(SHOP, every(10, RARE_ERROR, SHOP), every(10, RARE_SUCCESS, SHOP), 65, expectations=OPTIONAL),
+        Cause.TOO_FEW_REQUESTS,
+    ),
     "the clients leave": (Sample(SHOP, FAILING_SHOP, activity()), Cause.TOO_FEW_REQUESTS),
     # Evidence for "survived"
     "the page is cached": (Sample(CACHED, CACHED, CACHED, 15), Cause.FAULT_NOT_MET),
@@ -203,12 +252,28 @@ SOUND = {
         ),
         Cause.FAULT_NOT_MET,
     ),
+    "a long poll hides the calls of a thread": (
+        Sample(*[CACHED_BESIDE_A_POLL] * 3, fault_seconds=15, expectations=OPTIONAL),
+        Cause.FAULT_NOT_MET,
+    ),
+    "a busy service calls for each request": (
+        Sample(*[activity(page(good=500, with_calls=500, total_ms=5000), CALLS)] * 3, fault_seconds=15),
+        Cause.REQUESTS_WELL,
+    ),
     "no request comes during the fault": (Sample(SHOP, activity(), SHOP, 15), Cause.FAULT_NOT_MET),
     "nothing happens": (Sample(CONNECTED, CONNECTED, CONNECTED), Cause.NO_TRAFFIC),
     "there are only heartbeats": (Sample(HEARTBEATS, RECONNECTING, HEARTBEATS), Cause.NO_TRAFFIC),
     "encrypted answers had to stay good": (
         Sample(TLS_SERVER, TLS_SERVER, TLS_SERVER, 15, expectations=OPTIONAL),
         Cause.ANSWERS_UNREADABLE,
+    ),
+    "only the health check is not encrypted": (
+        Sample(*[activity(page("GET /health"), *TLS_SERVER.links)] * 3, fault_seconds=15),
+        Cause.WORK_RESUMED,
+    ),
+    "pages check the encrypted answers": (
+        Sample(TLS_SERVER, TLS_SERVER, TLS_SERVER, 15, expectations={**OPTIONAL, "has_checks_under_faults": True}),
+        Cause.WORK_RESUMED,
     ),
     # Processes
     "a supervisor restarts a worker": (Sample(WORKER, restart(), WORKER), Cause.RESTARTED),
@@ -264,6 +329,17 @@ SOUND = {
         Sample(SUBSCRIBER, switch(activity(link(**OLD)), 89, SUBSCRIBER), SUBSCRIBER, 95, FAILOVER),
         Cause.WORK_RESUMED,
     ),
+    "a worker keeps only an idle read-only connection": (
+        Sample(
+            WORKER,
+            switch(activity(link((30,), (56,), **OLD)), 4, activity(link((30,), (200,), **OLD))),
+            WORKER,
+            35,
+            READ_ONLY,
+            PROXIED,
+        ),
+        Cause.WORK_RESUMED,
+    ),
     "a timeout of a minute notices": (
         Sample(SHOP, lambda age: stuck_call(age) if age < 60 else SHOP, SHOP, 65, FAILOVER),
         Cause.REQUESTS_WELL,
@@ -301,6 +377,25 @@ def test_an_idle_pool_has_not_recovered_from_a_failover_that_it_has_not_met() ->
     assert judge_service(seconds, [fault], Expectations("shop", "redis")).objection is not None
 
 
+@pytest.mark.parametrize(("open_connections", "has_recovered"), [(2, False), (1, True)])
+def test_good_answers_on_a_new_connection_count_only_once_a_dead_one_has_been_closed(
+    open_connections: int, has_recovered: bool
+) -> None:
+    connecting = activity(page(), link((40,), (60,), attempts=1, open_connections=open_connections, **OLD))
+    well = activity(page(), link((40,), (60,), open_connections=open_connections, **OLD))
+    seconds = records((SHOP, BASELINE_SECONDS), (connecting, 1), (well, 20))
+    fault = FaultPeriod("failover", 1000 * BASELINE_SECONDS, MAX_INT64, FAILOVER)
+    assert (judge_service(seconds, [fault], Expectations("shop", "redis")).objection is None) is has_recovered
+
+
+@pytest.mark.parametrize(("connection", "needed_seconds"), [({}, 4), (OLD, 30)])
+def test_a_read_only_connection_gets_time_for_a_write(connection: dict[str, int], needed_seconds: int) -> None:
+    fault = FaultPeriod("failover", 1000 * BASELINE_SECONDS, MAX_INT64, READ_ONLY)
+    seconds = records((activity(page(), link((40,), (60,), **connection)), BASELINE_SECONDS + needed_seconds))
+    assert judge_service(seconds[:-1], [fault], Expectations("shop", "redis")).objection is not None
+    assert judge_service(seconds, [fault], Expectations("shop", "redis")).objection is None
+
+
 def test_a_gap_in_the_records_rules_out_a_survival() -> None:
     seconds = records((SHOP, 60))
     fault = FaultPeriod("down", 30_000, 50_000)
@@ -309,26 +404,62 @@ def test_a_gap_in_the_records_rules_out_a_survival() -> None:
 
 
 @pytest.mark.parametrize(
-    ("service", "has_brief_fault", "needed_seconds"),
+    ("service", "needed_seconds"),
     [
-        (SHOP, False, 8),
-        (LATE, False, 8),
-        (WORKER, False, 8),
-        (WORKER, True, 25),
-        (SUBSCRIBER, False, 8),
-        (SUBSCRIBER, True, 50),
-        (switch(SUBSCRIBER, 43, CONNECTED), True, 57),
-        (every(12, TWO_THREADS, HEARTBEATS), False, 30),
-        (HEARTBEATS, False, 50),
-        (CACHED, False, 50),
-        (CONNECTED, False, 90),
-        (switch(CONNECTED, 60, SUBSCRIBER), False, 64),
+        (SHOP, 25),
+        (LATE, 25),
+        (WORKER, 25),
+        (SUBSCRIBER, 50),
+        (switch(SUBSCRIBER, 43, CONNECTED), 57),
+        (every(12, TWO_THREADS, HEARTBEATS), 50),
+        (HEARTBEATS, 50),
+        (CACHED, 50),
+        (CONNECTED, 90),
+        (switch(CONNECTED, 60, SUBSCRIBER), 64),
     ],
 )
-def test_the_baseline_ends_when_its_evidence_is_in(service: Phase, has_brief_fault: bool, needed_seconds: int) -> None:
-    expectations = Expectations("shop", "redis", has_brief_fault=has_brief_fault)
+def test_the_baseline_ends_when_its_evidence_is_in(service: Phase, needed_seconds: int) -> None:
+    expectations = Expectations("shop", "redis")
     assert judge_service(records((service, needed_seconds)), [], expectations).objection is not None
     assert judge_service(records((service, needed_seconds + 1)), [], expectations).objection is None
+
+
+def from_earlier_task(record: ServiceActivity) -> ServiceActivity:
+    return msgspec.structs.replace(record, is_from_earlier_task=True)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "now", "needed_seconds"),
+    [
+        (SHOP, SHOP, 3),
+        (WORKER, WORKER, 3),
+        (SUBSCRIBER, SUBSCRIBER, 3),
+        (TWO_THREADS, HEARTBEATS, 50),
+        (SHOP, CACHED, 50),
+        (POOL, SMALLER_POOL, 25),
+    ],
+)
+def test_the_baseline_of_the_preceding_task_saves_time_only_if_the_service_is_unchanged(
+    earlier: ServiceActivity, now: ServiceActivity, needed_seconds: int
+) -> None:
+    def is_complete(own_seconds: int) -> bool:
+        seconds = records((from_earlier_task(earlier), 50), (now, own_seconds))
+        return judge_service(seconds, [], Expectations("shop", "redis")).objection is None
+
+    assert next(own_seconds for own_seconds in range(100) if is_complete(own_seconds + 1)) == needed_seconds
+
+
+def test_the_baseline_of_the_preceding_task_hides_no_broken_service() -> None:
+    seconds = records((from_earlier_task(SHOP), 50), (FAILING_SHOP, 21))
+    objection = judge_service(seconds, [], Expectations("shop", "redis")).objection
+    assert objection is not None
+    assert objection.cause is Cause.FAILING_BEFORE
+
+
+def test_the_baseline_of_the_preceding_task_shows_that_work_has_stopped() -> None:
+    before = switch(from_earlier_task(TWO_THREADS), 50, TWO_THREADS)
+    only_heartbeats = activity(link((6,), (7,), open_connections=2))
+    assert judge(Sample(before, RECONNECTING, only_heartbeats, before_seconds=55)).finding.cause is Cause.WORK_STOPPED
 
 
 @pytest.mark.parametrize(("service", "cause"), [(DEAD, Cause.NOT_RUNNING), (FAILING_SHOP, Cause.FAILING_BEFORE)])
