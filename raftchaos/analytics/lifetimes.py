@@ -57,7 +57,9 @@ def find_changed_labels(result: RangeResult, end: float) -> list[str]:
         differences = [
             _differing_labels(labels, other) for other, earlier in ended if earlier.may_continue_as(lifetime)
         ]
-        changed_labels.update(min(differences, key=len, default=[]))
+        if differences:
+            fewest_differences = min(differences, key=len)
+            changed_labels.update(fewest_differences)
     return sorted(changed_labels)
 
 

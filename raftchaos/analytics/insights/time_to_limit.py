@@ -186,7 +186,7 @@ def _joined(history: Series, recent: Series, newest: Series | None) -> _Readings
     """Return the history until `recent` begins, `recent`, and what `newest` has after it, up to the last reading."""
     history = history.between(0, recent.times[0])
     gap_times = np.arange(history.end, recent.times[0], history.step) if len(history) else np.empty(0)
-    parts = [history, _Readings(gap_times, np.full(len(gap_times), np.nan)), recent]
+    parts: list[Series | _Readings] = [history, _Readings(gap_times, np.full(len(gap_times), np.nan)), recent]
     if newest is not None:
         parts.append(newest.between(recent.end, np.inf))
     times = np.concatenate([part.times for part in parts])
