@@ -29,6 +29,8 @@ _MAX_PART_SERIES: Final = limits.MAX_OBJECTIVE_SERIES * 4 // 5
 """The rest of an objective's room is for the series that appear until the next discovery."""
 _RECENT_RANGES: Final = ("[10m:10s]", "[1d:5m]")
 """The subqueries in which a missing resource counts as recently seen. The first finds one that was there briefly."""
+_OLD_SCRAPES_QUERY: Final = "count(up offset 1d)"
+"""A server without a result has lost its data, or was down. It cannot tell that a resource has been gone for a day."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -103,7 +105,7 @@ class _EntrySearch:
             return self._result(ResourceOutcome.TOO_MANY, self._saved, count)
         series = await self._query(objective_query(self._entry)) if count else ()
         if not series:
-            if self._saved and (self._has_changed_limits or await self._was_seen_recently()):
+            if self._saved and (self._has_changed_limits or await self._may_return(objective_query(self._entry))):
                 return self._result(ResourceOutcome.MISSING, self._saved, count)
             return self._result(ResourceOutcome.NOT_FOUND, (), count)
         objectives = self._objectives_for(series)
@@ -116,11 +118,12 @@ class _EntrySearch:
     async def _query(self, query: str) -> Sequence[SeriesValue]:
         return await self._run_query(replace(self._server, query=query))
 
-    async def _was_seen_recently(self) -> bool:
+    async def _may_return(self, query: str) -> bool:
+        """Return False only if the server knows that a query has had no series for a day."""
         for subquery_range in _RECENT_RANGES:
-            if await self._query(f"max_over_time(count({objective_query(self._entry)}){subquery_range})"):
+            if await self._query(f"max_over_time(count({query}){subquery_range})"):
                 return True
-        return False
+        return not await self._query(_OLD_SCRAPES_QUERY)
 
     def _objectives_for(self, series: Sequence[SeriesValue]) -> list[Objective] | None:
         """Return as many objectives as the series need, or None if their queries would be too long."""

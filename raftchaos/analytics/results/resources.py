@@ -22,7 +22,7 @@ class ResourceOutcome(StrEnum):
     NOT_FOUND = "notFound"
     """Prometheus has no such resource with a limit."""
     MISSING = "missing"
-    """Prometheus has none now, but had some within a day, or the user has changed the objective's limit."""
+    """Prometheus has none now, but may have had some within a day, or the user has changed the objective's limit."""
     NAME_TAKEN = "nameTaken"
     """An objective outside the group has the name."""
     TOO_MANY = "tooMany"

@@ -51,8 +51,9 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PrometheusS
         'mysql_global_variables_max_connections{instance="c"}': constant(100),
         'certmanager_certificate_expiration_timestamp_seconds{name="shop"}': constant(now + 10 * DAY),
         "queue_length": constant(250),
+        'up{job="earlier"}': lambda at: 1 if at < now - 1800 else None,
     }
-    with PrometheusServer(tmp_path_factory.mktemp("prometheus"), series, history_seconds=7200) as server:
+    with PrometheusServer(tmp_path_factory.mktemp("prometheus"), series, history_seconds=DAY + 3600) as server:
         server.wait_for_scrapes(1)
         yield server
 
@@ -85,6 +86,12 @@ def test_an_objective_without_series_for_a_day_is_removed_unless_its_limit_was_c
     assert resource_of(prometheus.url, "disks", objective("disks")).objectives == ()
     changed = objective("disks", below=0.5)
     assert resource_of(prometheus.url, "disks", changed).objectives == (changed,)
+
+
+def test_a_prometheus_that_has_lost_its_data_removes_nothing(tmp_path: Path) -> None:
+    saved = objective("disks")
+    with PrometheusServer(tmp_path, {}, history_seconds=0) as prometheus:
+        assert resource_of(prometheus.url, saved.name, saved).objectives == (saved,)
 
 
 def test_a_wrong_entry_is_named(prometheus: PrometheusServer) -> None:
