@@ -6,8 +6,9 @@ outage of its exporter, which often comes exactly when the resource has run out.
 
 from __future__ import annotations
 
+import itertools
 import re
-from collections.abc import Awaitable, Callable, Sequence, Set
+from collections.abc import Awaitable, Callable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.resources.catalog import Catalog, ResourceEntry, select_entries
 from raftchaos.analytics.resources.queries import count_query, objective_query
-from raftchaos.analytics.resources.splitting import split
+from raftchaos.analytics.resources.splitting import Labels, Part, part_of, select, split
 from raftchaos.analytics.results.resources import DiscoveredResource, Discovery, ResourceOutcome, SeriesValue
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
 from raftchaos.common import limits
@@ -93,6 +94,11 @@ class _EntrySearch:
         self._saved = [member for member in _members_of(entry.name, group) if member.is_countdown == entry.is_countdown]
         if new_limit is not None:
             self._saved = [_with_limit(member, new_limit) for member in self._saved]
+        self._saved_by_part = {
+            part_of(member.source.query): member
+            for member in self._saved
+            if isinstance(member.source, PrometheusSource)
+        }
         changed = [member for member in self._saved if member.limits != default.limits]
         self._has_changed_limits = bool(changed)
         self._template = next(iter(changed or self._saved), _with_limit(default, new_limit))
@@ -108,7 +114,7 @@ class _EntrySearch:
             if self._saved and (self._has_changed_limits or await self._may_return(objective_query(self._entry))):
                 return self._result(ResourceOutcome.MISSING, self._saved, count)
             return self._result(ResourceOutcome.NOT_FOUND, (), count)
-        objectives = self._objectives_for(series)
+        objectives = await self._objectives_for([value.labels for value in series])
         if objectives is None:
             return self._result(ResourceOutcome.TOO_MANY, self._saved, count, series)
         if not self._group.other_names.isdisjoint(objective.name for objective in objectives):
@@ -125,20 +131,34 @@ class _EntrySearch:
                 return True
         return not await self._query(_OLD_SCRAPES_QUERY)
 
-    def _objectives_for(self, series: Sequence[SeriesValue]) -> list[Objective] | None:
-        """Return as many objectives as the series need, or None if their queries would be too long."""
-        parts = split([value.labels for value in series], _MAX_PART_SERIES)
-        if parts is None:
-            return None
-        saved_by_name = {member.name: member for member in self._saved}
+    async def _objectives_for(self, series: Sequence[Labels]) -> list[Objective] | None:
+        """Return as many objectives as the series need, or None if their queries would be too long.
+
+        The saved parts stay, unless one of them has lost its series for good.
+        """
+        saved_sources = [member.source for member in self._saved]
+        for earlier in (list(self._saved_by_part), []):
+            parts = split(series, _MAX_PART_SERIES, earlier)
+            if parts is None:
+                continue
+            sources = {part: replace(self._server, query=objective_query(self._entry, part)) for part in parts}
+            if any(len(source.query) > limits.MAX_PROBE_TEXT_LENGTH for source in sources.values()):
+                continue
+            empty = [source for part, source in sources.items() if not select(series, part)]
+            if all([source in saved_sources and await self._may_return(source.query) for source in empty]):
+                return self._objectives_of(sources)
+        return None
+
+    def _objectives_of(self, sources: Mapping[Part, PrometheusSource]) -> list[Objective]:
+        """Return the objective of each part. A saved one keeps its name, and passes its limits on if it is divided."""
+        saved = self._saved_by_part
+        kept_names = {part: saved[part].name if part else self._name for part in sources if part in saved or not part}
+        numbered_names = (f"{self._name}-part-{number}" for number in itertools.count(1))
+        free_names = (name for name in numbered_names if name not in kept_names.values())
         objectives = []
-        for number, matchers in enumerate(parts, start=1):
-            name = self._name if len(parts) == 1 else f"{self._name}-part-{number}"
-            query = objective_query(self._entry, matchers)
-            if len(query) > limits.MAX_PROBE_TEXT_LENGTH:
-                return None
-            source = replace(self._server, query=query)
-            objectives.append(replace(saved_by_name.get(name, self._template), name=name, source=source))
+        for part, source in sources.items():
+            origin = next((saved[whole] for whole in saved if part[: len(whole)] == whole), self._template)
+            objectives.append(replace(origin, name=kept_names.get(part) or next(free_names), source=source))
         return objectives
 
     def _result(

@@ -2,17 +2,23 @@
 
 Each decision is a regular expression, which one branch must match and the other must not. So every series belongs to
 exactly one part, also a series that appears only later. Lists of values would miss those, and outgrow a query.
+
+A changed query loses its readings and its warnings, so a tree keeps its decisions, and only grows at its leaves.
 """
 
 from __future__ import annotations
 
+import re
 import string
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 Labels = Mapping[str, str]
+Part = tuple[str, ...]
+"""The PromQL matchers that select a part, one for each decision from the root of the tree."""
 
+_MATCHER: Final = re.compile(r'(?P<label>\w+)[=!]~"\.\{(?P<position>\d+)\}\[0-(?P<last>\w)\]\.\*"')
 _BOUNDARIES: Final = sorted(string.digits + string.ascii_letters)
 """The characters at which a range may end. They need no escaping."""
 _MIN_BRANCH_SHARE: Final = 1 / 3
@@ -33,22 +39,45 @@ class _Decision(NamedTuple):
         return f'{self.label}{operator}".{{{self.position}}}[0-{self.last}].*"'
 
 
-def split(series: Sequence[Labels], max_size: int) -> list[tuple[str, ...]] | None:
-    """Return the PromQL matchers of each part, or None if the labels do not tell enough of the series apart.
+def split(series: Sequence[Labels], max_size: int, earlier: Sequence[Part] = ()) -> list[Part] | None:
+    """Return the parts, or None if the labels do not tell enough of the series apart.
 
-    If there are at most `max_size` series, they form one part without matchers.
+    The decisions of the `earlier` parts stay, even if a part is now empty. Without any, at most `max_size` series form
+    one part that has no matchers.
     """
-    if len(series) <= max_size:
+    earlier_matcher = next((part[0] for part in earlier if part), None)
+    if earlier_matcher is None and len(series) <= max_size:
         return [()]
-    decision = _choose_decision(series)
+    decision = _choose_decision(series) if earlier_matcher is None else _decision_of(earlier_matcher)
     if decision is None:
         return None
-    matching = split([labels for labels in series if decision.matches(labels)], max_size)
-    others = split([labels for labels in series if not decision.matches(labels)], max_size)
-    if matching is None or others is None:
-        return None
-    parts = [(decision.matcher("=~"), *part) for part in matching]
-    return parts + [(decision.matcher("!~"), *part) for part in others]
+    parts = []
+    for matcher in (decision.matcher("=~"), decision.matcher("!~")):
+        earlier_in_branch = [part[1:] for part in earlier if part[:1] == (matcher,)]
+        branch = split(select(series, (matcher,)), max_size, earlier_in_branch)
+        if branch is None:
+            return None
+        parts += [(matcher, *part) for part in branch]
+    return parts
+
+
+def select(series: Sequence[Labels], part: Part) -> Sequence[Labels]:
+    """Return the series that belong to a part."""
+    for matcher in part:
+        decision = _decision_of(matcher)
+        must_match = matcher == decision.matcher("=~")
+        series = [labels for labels in series if decision.matches(labels) == must_match]
+    return series
+
+
+def part_of(query: str) -> Part:
+    """Return the matchers of `split` that were added to a query."""
+    return tuple(dict.fromkeys(match[0] for match in _MATCHER.finditer(query)))
+
+
+def _decision_of(matcher: str) -> _Decision:
+    (match,) = _MATCHER.finditer(matcher)
+    return _Decision(match["label"], int(match["position"]), match["last"])
 
 
 def _choose_decision(series: Sequence[Labels]) -> _Decision | None:

@@ -129,6 +129,10 @@ def test_the_parts_of_a_large_query_keep_the_limit_and_cover_later_series(tmp_pa
         covered = [(series["metric"]["namespace"], series["metric"]["pod"]) for result in results for series in result]
         assert sorted(covered) == sorted(pods)
 
+        parts = (replace(parts[0], below=0.5), *parts[1:])
+        scrape_pods(pods[:1])
+        assert resource_of(prometheus.url, saved.name, *parts).objectives == parts
+
 
 def test_repeating_keeps_the_group_current_and_the_changes_of_the_user(
     prometheus: PrometheusServer, cluster: Cluster, tmp_path: Path

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from raftchaos.analytics.resources.catalog import Catalog, ResourceEntry, built_in_entries, select_entries
 from raftchaos.analytics.resources.queries import objective_query
-from raftchaos.analytics.resources.splitting import split
+from raftchaos.analytics.resources.splitting import part_of, split
 from raftchaos.analytics.spec.objective_file import read_model
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument, UsageError
@@ -82,6 +82,17 @@ def test_each_series_is_in_exactly_one_small_part(series: list[dict[str, str]], 
     if parts is not None:
         assert all(sum(is_selected(labels, part) for labels in series) <= 4 for part in parts)
         assert all(sum(is_selected(labels, part) for part in parts) == 1 for labels in (*series, later))
+
+
+@given(st.lists(LABELS, max_size=25), st.lists(LABELS, max_size=25))
+def test_a_part_changes_only_if_it_is_too_large(first: list[dict[str, str]], later: list[dict[str, str]]) -> None:
+    earlier = split(first, 4) or []
+    assert [part_of(objective_query(ENTRIES[0], part)) for part in earlier] == earlier
+    parts = split(later, 4, earlier)
+    if parts is not None:
+        assert all(sum(is_selected(labels, part) for part in parts) == 1 for labels in (*first, *later))
+        for part in earlier:
+            assert (part in parts) == (sum(is_selected(labels, part) for labels in later) <= 4)
 
 
 def test_the_disks_of_a_thousand_hosts_can_be_divided() -> None:
