@@ -159,6 +159,14 @@ def test_repeating_keeps_the_group_current_and_the_changes_of_the_user(
     assert apply() == expected
     assert len(json.loads(peer.cli(*command, "-o", "json").stdout)["saved"]["unchanged"]) == len(expected)
 
+    prometheus.series['redis_connected_clients{instance="a",pod="redis-0"}'] = lambda _: None
+    try:
+        wait_until(lambda: not prometheus.query('redis_connected_clients{instance="a"}'), 120, "the exporter is down")
+        assert apply("--limit=redis-clients=70%") == expected | {"redis-clients": 0.7}
+    finally:
+        prometheus.series['redis_connected_clients{instance="a",pod="redis-0"}'] = constant(30)
+    wait_until(lambda: prometheus.query('redis_connected_clients{instance="a"}'), 120, "the exporter is back")
+
     assert "cert-manager" not in apply("--skip=cert-manager")
     assert add_objective(peer, "cert-manager", prometheus.url, "queue_length", "--below=500").returncode == 0
     assert apply()["cert-manager"] == 500

@@ -110,7 +110,11 @@ async def _check_new_queries(context: Context, body: ObjectivesBody) -> dict[str
         checks = await asyncio.gather(
             *(context.services.collector.check(source, limits) for _, source, limits in batch)
         )
-        for (name, _, _), check in zip(batch, checks, strict=True):
+        for (name, source, _), check in zip(batch, checks, strict=True):
+            # The limit of a saved query may change while its exporter is down. Its peer checks the limit later.
+            is_saved = name in existing and existing[name].source == source
+            if is_saved and check.problem is not None and check.problem.kind is QueryProblemKind.NO_SERIES:
+                continue
             _raise_for_problem(name, check)
             checks_by_name[name] = check
     return checks_by_name
