@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections import Counter
 from collections.abc import Mapping
@@ -51,6 +52,9 @@ class ResourceEntry(SpecModel):
         given = (self.used is not None, self.capacity is not None, self.expires is not None)
         if given not in ((True, True, False), (False, False, True)):
             return InvalidValue("either `used` and `capacity`, or `expires`")
+        with contextlib.suppress(ValueError):  # Anything but a number is left to Prometheus.
+            if self.capacity is not None and not 0 < float(self.capacity) < math.inf:
+                return InvalidValue("a `capacity` that is a metric, an expression, or a finite number above 0")
         return None
 
     @property

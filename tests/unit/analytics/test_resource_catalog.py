@@ -44,7 +44,14 @@ def test_an_entry_of_the_user_replaces_the_built_in_one() -> None:
 
 
 @pytest.mark.parametrize(
-    "fields", ["labels: [], used: a", "labels: [], used: a, expires: b", "labels: [a-b], expires: c"]
+    "fields",
+    [
+        "labels: [], used: a",
+        "labels: [], used: a, expires: b",
+        "labels: [a-b], expires: c",
+        "labels: [], used: a, capacity: -1",
+        "labels: [], used: a, capacity: Inf",
+    ],
 )
 def test_an_invalid_entry_is_refused(fields: str) -> None:
     with pytest.raises(InvalidDocument):
