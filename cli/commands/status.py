@@ -91,6 +91,7 @@ def _with_warnings_of(node: str, status: ClusterStatus) -> ClusterStatus:
         next_limits=tuple(next_limit for next_limit in status.next_limits if next_limit.node == node),
         nodes_without_traffic=tuple(name for name in status.nodes_without_traffic if name == node),
         nodes_without_forecasts=tuple(name for name in status.nodes_without_forecasts if name == node),
+        unknown_resources={name: metrics for name, metrics in status.unknown_resources.items() if name == node},
     )
 
 

@@ -82,7 +82,9 @@ def next_limit_lines(status: ClusterStatus) -> list[str]:
         parts.append(f"no forecast yet at {format_names(status.nodes_without_forecasts)}")
     if status.unchecked_nodes:
         parts.append(f"unknown at {format_names([unchecked.node for unchecked in status.unchecked_nodes])}")
-    if unknown := [summary.name for summary in status.objectives if summary.is_unknown]:
+    unknown = [f"{metric} at {node}" for node, metrics in status.unknown_resources.items() for metric in metrics]
+    unknown += [summary.name for summary in status.objectives if summary.is_unknown]
+    if unknown:
         parts.append(f"unknown for {format_names(unknown)}")
     if parts:
         lines.append(escape("; ".join(parts)))

@@ -432,6 +432,7 @@ class AnalystService:
             else math.nan,
             trends_per_hour=insights.trends_per_hour(),
             insights=tuple(insights.current),
+            unknown_resources=tuple(insights.unknown_resources),
             is_restoring=self._insight_updater.is_restoring,
             is_stuck=self._insight_updater.is_stuck,
             components=self._insight_updater.components,

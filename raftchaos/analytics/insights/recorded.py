@@ -204,6 +204,11 @@ class RecordedInsights:
         """The metrics that have no insight, each with the reason."""
         return {metric: reason for metric in self._regular_metrics if (reason := self.series[metric].missing)}
 
+    @property
+    def unknown_resources(self) -> list[str]:
+        """The metrics without an insight that could run out, as a disk could after a long gap in its history."""
+        return [metric for metric in self.missing if describe(metric).is_exhaustible]
+
     def history(self) -> History:
         """Return the recording without the effects of faults, which are measured at most once a second."""
         second = self.recording.present // 1

@@ -63,6 +63,8 @@ class AnalystReport(Record, frozen=True, tag=True):
     """The fraction of due insights whose prediction interval contained the actual value."""
     insights: tuple[Insight, ...] = ()
     """The current insights, worst first."""
+    unknown_resources: tuple[str, ...] = ()
+    """The metrics of the host's memory, disks and inodes that have no insight."""
     is_restoring: bool = False
     """Whether a restarted analyst has not fitted its models again yet. `insights` then has its earlier warnings."""
     is_stuck: bool = False

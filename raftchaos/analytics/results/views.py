@@ -620,6 +620,8 @@ class NodeWarnings(AnalyticsResponse, frozen=True, kw_only=True):
     """Whether `healthScore` covers requests through the node's proxies."""
     has_forecasts: bool = True
     """Whether the node has any insight. A new peer needs five minutes of readings."""
+    unknown_resources: tuple[str, ...] = ()
+    """The metrics of the host's memory, disks and inodes that have no insight, although other metrics have one."""
     saturated_resource: SaturatedResource | None = None
     """The most used resource of the host, if it is almost used up and has no insight yet."""
     next_limits: tuple[Insight, ...] = ()

@@ -135,6 +135,8 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The nodes whose health score covers no requests through proxies, and so does not show that a service works."""
     nodes_without_forecasts: tuple[str, ...] = ()
     """The nodes that have too few readings for a forecast, as in their first five minutes."""
+    unknown_resources: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    """For the other nodes, the metrics of the memory, disks and inodes that could run out without a warning."""
     next_limits: tuple[NextLimit, ...] = ()
     """The five resources of hosts and objectives that will run out first, and then the first of each other node."""
     unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()

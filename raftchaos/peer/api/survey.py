@@ -159,6 +159,7 @@ def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight
         objectives=tuple(analysis.summary(services.name) for analysis in analyses),
         collection=services.collector.states(),
         has_forecasts=bool(current),
+        unknown_resources=services.analyst.report.unknown_resources if current else (),
         saturated_resource=None if health is None else _saturated_resource(health, current),
         has_traffic=health is not None and health.covers_service,
         is_analyst_down=insights is None and services.analyst.is_down,

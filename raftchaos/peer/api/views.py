@@ -108,6 +108,9 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         nodes_without_forecasts=tuple(
             sorted(answer.node for answer in survey.answers if not (answer.has_forecasts or answer.is_analyst_down))
         ),
+        unknown_resources={
+            answer.node: answer.unknown_resources for answer in survey.answers if answer.unknown_resources
+        },
         health_scores={
             answer.node: answer.health_score for answer in survey.answers if answer.health_score is not None
         },

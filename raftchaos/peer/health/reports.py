@@ -212,6 +212,7 @@ def _conditions(report: NodeWarnings) -> tuple[object, ...]:
         report.is_analyst_down,
         report.has_traffic,
         report.has_forecasts,
+        report.unknown_resources,
         report.saturated_resource and report.saturated_resource.metric,
         _warning_conditions(report.warnings),
         {insight.metric for insight in report.next_limits},

@@ -98,6 +98,14 @@ async def test_the_next_limit_is_shown_but_only_a_warning_about_the_next_hour_ma
     )
 
 
+async def test_a_resource_without_an_insight_is_not_said_to_last(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    cpu = replace(insights.WARNING, metric="cpu_percent", status=InsightStatus.OK, crossing=None)
+    analysts = [ReportingAnalyst(served, peer, cpu) for peer in served.peers]
+    assert "no resource is expected to run out" in (await ask("status")).out
+    analysts[1].report = replace(analysts[1].report, unknown_resources=("memory_percent",))
+    assert re.search("next to run out +unknown for memory_percent at node-2", (await ask("status")).out)
+
+
 @pytest.mark.parametrize(("seconds_later", "time"), [(0, "in 10 min"), (300, "in 5 min"), (900, "at any moment")])
 async def test_all_times_count_down_from_an_earlier_assessment(
     served: ServedPeers, ask: AsyncCliRunner, seconds_later: int, time: str
