@@ -83,7 +83,8 @@ class TrackedObjective:
     def _retire(self, labels_without_number: Iterable[Mapping[str, str]]) -> None:
         """Retire the series that have ended, and forget the longest retired ones if there are too many.
 
-        A series without a warning retires at once if its end is explained: it is NaN or infinite, or was replaced.
+        A series without a warning retires at once if its end is explained: it is NaN or infinite, it was replaced, or
+        the objective's series are transient.
         """
         newest_at = max((series.readings.newest_at for series in self._series.values()), default=0.0)
         silences = {series: newest_at - series.readings.newest_at for series in self._series.values()}
@@ -94,7 +95,10 @@ class TrackedObjective:
         silent = {series for series, seconds in silences.items() if seconds > series.readings.step}
         without_number = {self._series.get(frozenset(labels.items())) for labels in labels_without_number}
         ended = [series for series in silences if series in silent and series not in without_number]
-        explained = (silent & without_number) | _replaced_series(ended, silences)
+        if self.query.objective.is_transient:
+            explained = silent
+        else:
+            explained = (silent & without_number) | _replaced_series(ended, silences)
         self.active_series = [
             series
             for series, seconds in silences.items()

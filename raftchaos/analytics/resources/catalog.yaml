@@ -43,6 +43,7 @@ resources:
     labels: [cluster, job, instance]
     used: process_open_fds
     capacity: process_max_fds
+    transient: true
     testedWith: Python's prometheus-client
 
   - name: conntrack
@@ -102,6 +103,7 @@ resources:
     labels: [cluster, namespace, persistentvolumeclaim]
     used: kubelet_volume_stats_used_bytes
     capacity: kubelet_volume_stats_used_bytes + kubelet_volume_stats_available_bytes
+    transient: true
     testedWith: kubelet 1.34.3 and a local volume
 
   - name: volume-inodes
@@ -109,6 +111,7 @@ resources:
     labels: [cluster, namespace, persistentvolumeclaim]
     used: kubelet_volume_stats_inodes_used
     capacity: kubelet_volume_stats_inodes
+    transient: true
     testedWith: kubelet 1.34.3 and a local volume
 
   - name: container-memory
@@ -117,6 +120,7 @@ resources:
     used: container_memory_working_set_bytes{container!="",container!="POD"}
     # Some installations of Prometheus drop the kubelet's `container_spec_*`, and have kube-state-metrics instead.
     capacity: container_spec_memory_limit_bytes or kube_pod_container_resource_limits{resource="memory"}
+    transient: true
     note: Limits that only kube-state-metrics reports are used too, which is untested.
     testedWith: kubelet 1.34.3 and cgroup v1
 

@@ -158,7 +158,8 @@ class _EntrySearch:
         objectives = []
         for part, source in sources.items():
             origin = next((saved[whole] for whole in saved if part[: len(whole)] == whole), self._template)
-            objectives.append(replace(origin, name=kept_names.get(part) or next(free_names), source=source))
+            name = kept_names.get(part) or next(free_names)
+            objectives.append(replace(origin, name=name, source=source, is_transient=self._entry.transient))
         return objectives
 
     def _result(

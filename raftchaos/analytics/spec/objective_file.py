@@ -89,6 +89,9 @@ class ObjectiveEntry(PrometheusAccess):
     below: Annotated[QueryValue | None, "Each series should stay below this number."] = None
     above: Annotated[QueryValue | None, "Each series should stay above this number."] = None
     alert_on_anomalies: Annotated[bool, "Whether anomalies raise an alert; default false. A limit always does."] = False
+    transient: Annotated[
+        bool, "Whether series come and go, so that one may end without making the objective unknown; default false."
+    ] = False
     countdown: Annotated[
         bool, "Whether the query returns the days until a date, which needs no forecast; default false."
     ] = False
@@ -109,6 +112,7 @@ class ObjectiveEntry(PrometheusAccess):
             below=self.below,
             above=self.above,
             alert_on_anomalies=self.alert_on_anomalies,
+            is_transient=self.transient,
             is_countdown=self.countdown,
         )
 

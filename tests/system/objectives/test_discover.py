@@ -119,7 +119,7 @@ def test_the_parts_of_a_large_query_keep_the_limit_and_cover_later_series(tmp_pa
         scrape_pods(pods)
         saved = replace(objective("container-memory", below=0.7), alert_on_anomalies=True)
         parts = resource_of(prometheus.url, saved.name, saved).objectives
-        assert {(part.below, part.alert_on_anomalies) for part in parts} == {(0.7, True)}
+        assert {(part.below, part.alert_on_anomalies, part.is_transient) for part in parts} == {(0.7, True, True)}
         assert resource_of(prometheus.url, saved.name, *parts).objectives == parts
 
         pods += [("other", "a"), ("shop", "web-"), ("shop", "Zürich.example")]

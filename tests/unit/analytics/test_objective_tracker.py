@@ -390,6 +390,15 @@ def test_an_ended_series_is_unknown_unless_it_was_fine_and_is_replaced_or_idle(
     assert (summary.last_warning is not None) == (level > 90)
 
 
+@pytest.mark.parametrize(("level", "is_unchecked"), [(50, False), (95, True)])
+def test_a_transient_series_is_missed_only_if_it_had_a_warning(level: float, is_unchecked: bool) -> None:
+    tracker = tracking({"service": line(50), "job": line(level)}, below=90, is_transient=True)
+    refresh(tracker)
+    tracker.add_readings(readings("used", {"service": line(50)}, 60, 600))
+    refresh(tracker, NOW + 600)
+    assert tracker.get("used").analysis().summary("node-1").is_unchecked == is_unchecked
+
+
 @pytest.mark.parametrize(("level", "stale_count"), [(50, 0), (95, 1)])
 def test_a_series_that_becomes_infinite_is_left_out_unless_it_had_a_warning(level: float, stale_count: int) -> None:
     tracker = tracking({"live": line(50), "a": line(level)}, below=90)
