@@ -107,11 +107,23 @@ def _assess_limit(insight: Insight, limit: Limit, readings: _Readings, *, has_wa
     outcome = _with_estimate(insight, limit, readings, has_warning=has_warning)
     if not has_warning or (isinstance(outcome, Insight) and outcome.status.is_warning):
         return outcome
-    before_dip = _with_estimate(insight, limit, _until_latest_peak(readings, limit), has_warning=True)
+    until_peak = _until_latest_peak(readings, limit)
+    if _is_at_limit(insight, limit, float(until_peak.values[-1])):
+        # A breach takes several readings, and the warning must not pause until then.
+        crossing = Crossing(earliest=insight.made_at, expected=insight.made_at, latest=None)
+        return replace(insight, status=InsightStatus.APPROACHING, limit=limit, crossing=crossing)
+    before_dip = _with_estimate(insight, limit, until_peak, has_warning=True)
     # Holding on to a crossing within the hour would announce it although the resource has just been freed.
     if isinstance(before_dip, Insight) and (before_dip.seconds_to_limit(insight.made_at) or 0.0) > IMMINENT_SECONDS:
         return before_dip if before_dip.status.is_warning else outcome
     return outcome
+
+
+def _is_at_limit(insight: Insight, limit: Limit, latest_peak: float) -> bool:
+    """Return whether a resource has just reached a limit, and has neither breached it nor clearly left it again."""
+    if limit.excess(latest_peak) < 0 or insight.status is InsightStatus.BREACHED or insight.is_sudden:
+        return False
+    return insight.status is not InsightStatus.OK or limit.excess(insight.current) >= 0
 
 
 def _with_estimate(insight: Insight, limit: Limit, readings: _Readings, *, has_warning: bool) -> Insight | NoEstimate:

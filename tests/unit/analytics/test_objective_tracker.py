@@ -453,6 +453,15 @@ def test_a_rise_that_a_gap_and_a_fault_interrupt_is_not_ok() -> None:
     assert states(tracker) == [InsightStatus.APPROACHING]
 
 
+def test_a_warning_lasts_while_its_resource_arrives_at_the_limit() -> None:
+    shapes = {"a": lambda times: np.minimum(90, 89 + times / 300) - 0.2 * (times // 60 % 3 == 1)}
+    tracker = tracking(shapes, 3 * 3600, below=90)
+    fit(tracker)
+    for minute in range(1, 40):
+        advance(tracker, shapes, 60 * minute)
+        assert results(tracker)[0].insight.is_alerting, minute
+
+
 def test_a_brief_dip_does_not_end_a_long_range_warning() -> None:
     shapes = {"a": raised(line(84, 2), -30, since=60, until=360)}
     tracker = tracking(shapes, below=90)
