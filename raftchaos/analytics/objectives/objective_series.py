@@ -106,14 +106,18 @@ class ObjectiveSeries(TrackedSeries):
         return has_reached_limit or self._last_warning is not None
 
     def descriptor(self) -> MetricDescriptor:
-        """Return the properties of the series. It is non-negative, unless a reading or limit suggests otherwise."""
-        may_be_negative = (self.readings.since().readings < 0).any() or any(limit.value <= 0 for limit in self._limits)
+        """Return the properties of the series. It is from 0 to its maximum, unless a reading or limit is not."""
+        readings = self.readings.since().readings
+        may_be_negative = (readings < 0).any() or any(limit.value <= 0 for limit in self._limits)
+        maximum = self._query.objective.maximum
+        if maximum is None or any(limit.value >= maximum for limit in self._limits):
+            maximum = math.inf
         return MetricDescriptor(
             name=self.metric,
             label=self.metric,
             kind=self._query.objective.kind,
             unit="",
-            bounds=(-math.inf if may_be_negative else 0.0, math.inf),
+            bounds=(-math.inf if may_be_negative else 0.0, float(readings.max(initial=maximum))),
             objective=self._query.objective.name,
         )
 
@@ -297,14 +301,13 @@ class ObjectiveSeries(TrackedSeries):
 def _outlook(model: MetricModel, insight: Insight | None, now: float) -> tuple[OutlookPoint, ...]:
     """Return points of the insight's projection, which agree with its time, or else those of the model."""
     projection = None if insight is None else insight.projection
-    lowest, _ = model.descriptor.bounds
     points = []
     for seconds in OUTLOOK_SECONDS:
         if projection is not None and now + seconds <= projection.end_at:
             prediction = projection.at(now + seconds)
             points.append(OutlookPoint(seconds, prediction.value, prediction.low, prediction.high))
         elif projection is None and now + seconds <= model.long_range.end:
-            value, low, high = (max(lowest, number) for number in model.long_range.at(now + seconds))
+            value, low, high = np.clip(model.long_range.at(now + seconds), *model.descriptor.bounds).tolist()
             points.append(OutlookPoint(seconds, value, low, high))
     return tuple(points)
 

@@ -155,11 +155,14 @@ class _EntrySearch:
         kept_names = {part: saved[part].name if part else self._name for part in sources if part in saved or not part}
         numbered_names = (f"{self._name}-part-{number}" for number in itertools.count(1))
         free_names = (name for name in numbered_names if name not in kept_names.values())
+        maximum = None if self._entry.is_countdown else 1.0
         objectives = []
         for part, source in sources.items():
             origin = next((saved[whole] for whole in saved if part[: len(whole)] == whole), self._template)
             name = kept_names.get(part) or next(free_names)
-            objectives.append(replace(origin, name=name, source=source, is_transient=self._entry.transient))
+            objectives.append(
+                replace(origin, name=name, source=source, maximum=maximum, is_transient=self._entry.transient)
+            )
         return objectives
 
     def _result(

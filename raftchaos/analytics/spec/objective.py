@@ -66,6 +66,8 @@ class Objective(Record, frozen=True, kw_only=True, omit_defaults=True):
     """The value above which each series should stay."""
     alert_on_anomalies: bool = False
     """Whether anomalies raise an alert. A limit always does."""
+    maximum: Finite | None = None
+    """The highest value that a series can have, such as 1 for a share. No forecast goes beyond it."""
     is_transient: bool = False
     """Whether series end as a matter of course, as those of pods do. One that ends without a warning is not missed."""
     is_countdown: bool = False

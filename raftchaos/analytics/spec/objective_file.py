@@ -89,6 +89,9 @@ class ObjectiveEntry(PrometheusAccess):
     below: Annotated[QueryValue | None, "Each series should stay below this number."] = None
     above: Annotated[QueryValue | None, "Each series should stay above this number."] = None
     alert_on_anomalies: Annotated[bool, "Whether anomalies raise an alert; default false. A limit always does."] = False
+    maximum: Annotated[QueryValue | None, "The highest possible value, such as 1 for a share. It caps forecasts."] = (
+        None
+    )
     transient: Annotated[
         bool, "Whether series come and go, so that one may end without making the objective unknown; default false."
     ] = False
@@ -112,6 +115,7 @@ class ObjectiveEntry(PrometheusAccess):
             below=self.below,
             above=self.above,
             alert_on_anomalies=self.alert_on_anomalies,
+            maximum=self.maximum,
             is_transient=self.transient,
             is_countdown=self.countdown,
         )

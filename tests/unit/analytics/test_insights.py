@@ -53,6 +53,7 @@ def test_steady_traffic_has_insights_after_six_minutes() -> None:
     assert {insight.metric: insight.status for insight in insights} == dict.fromkeys(TRAFFIC_METRICS, InsightStatus.OK)
     assert all(insight.horizon_seconds <= 360 for insight in insights)
     assert engine.insights.missing["cpu_percent"] is NoInsightReason.TOO_FEW_READINGS
+    assert engine.insights.unknown_resources == ["memory_percent", "disk_percent"]
 
 
 def test_a_recording_without_requests_waits_for_no_insight_of_traffic() -> None:

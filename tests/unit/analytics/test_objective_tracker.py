@@ -462,6 +462,13 @@ def test_a_warning_lasts_while_its_resource_arrives_at_the_limit() -> None:
         assert results(tracker)[0].insight.is_alerting, minute
 
 
+def test_no_forecast_exceeds_the_maximum() -> None:
+    tracker = tracking({"a": line(0.95, 4, noise=0.001)}, 3 * 3600, below=0.9, maximum=1)
+    fit(tracker)
+    (series,) = results(tracker)
+    assert (series.insight.status, series.insight.high, series.outlook[0].high) == (InsightStatus.BREACHED, 1, 1)
+
+
 def test_a_brief_dip_does_not_end_a_long_range_warning() -> None:
     shapes = {"a": raised(line(84, 2), -30, since=60, until=360)}
     tracker = tracking(shapes, below=90)
