@@ -14,7 +14,7 @@ import numpy as np
 
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.forecasts.blocks import DAY, steps_in
-from raftchaos.analytics.forecasts.depletion import TimeLeft, estimate_time_left
+from raftchaos.analytics.forecasts.depletion import MIN_RISE, TimeLeft, estimate_time_left
 from raftchaos.analytics.results.views import IMMINENT_SECONDS, AnomalyType
 from raftchaos.analytics.series import Floats
 
@@ -61,12 +61,17 @@ class ExhaustionDetector:
         return self._signal(time, usage, time_left)
 
     def _time_left(self) -> TimeLeft | None:
-        """Return the time until the limit, or None unless it is near and the latest value is a new high."""
+        """Return the time until the limit, or None unless it is near and the usage is at a new high."""
         usages = self._usages
         times = self._step * np.arange(len(usages), dtype=np.float64)
-        time_left = estimate_time_left(times, usages, self._limit, min_rise=1.0)
+        # An incident lasts with less evidence than it began with, or noise would split it into several.
+        is_reported = self._consecutive_crossings >= CONFIRMATION_MINUTES
+        time_left = estimate_time_left(times, usages, self._limit, min_rise=MIN_RISE if is_reported else 1.0)
         if not isinstance(time_left, TimeLeft) or time_left.expected > _MAX_SECONDS_LEFT:
             return None
+        peak = float(usages.max())
+        if is_reported and peak - usages[-1] < self._limit - peak:
+            return time_left  # The setback is small beside what is left.
         # Because of noise, the latest value need not exceed those of the last minutes.
         earlier = usages[times < times[-1] - time_left.expected / 2]
         return time_left if usages[-1] > earlier.max(initial=-math.inf) else None
