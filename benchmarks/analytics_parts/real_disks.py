@@ -66,7 +66,7 @@ Method = Callable[[Moment], Iterator[Answer]]
 
 
 def peer(moment: Moment) -> Iterator[Answer]:
-    """Answer with the insights of an objective. All limits share one fit, which does not depend on them."""
+    """Answer with the insights of an objective. To save time, all limits share one fit, and incidents are skipped."""
     fits: list[LongRangeFit] = []
 
     def fit_once(series: Series) -> LongRangeFit:
@@ -86,7 +86,10 @@ def peer(moment: Moment) -> Iterator[Answer]:
         objectives = SimulatedObjectives()
         objectives.set_objectives([objective("disk", below=limit)])
         objectives.add_readings(readings)
-        with patch("raftchaos.analytics.insights.metric_model.fit_long_range", fit_once):
+        with (
+            patch("raftchaos.analytics.insights.metric_model.fit_long_range", fit_once),
+            patch("raftchaos.analytics.anomalies.monitor.SeriesMonitor.update"),
+        ):
             fit(objectives)
         (analysis,) = objectives.get("disk").analysis().series
         insight = analysis.insight
