@@ -34,6 +34,7 @@ _MIN_RISE_SECONDS: Final = 180  # A briefer rise may be a program that starts. I
 _MIN_BURSTS: Final = 3  # These have two pauses between them, so that the rise has resumed repeatedly.
 _COMPARABLE_RATIO: Final = 3.0  # A fall or a pause resembles another one that is at most this many times as large.
 _NEAR_LIMIT: Final = 0.05  # A fall began near the limit if less than this share of what it freed was still free.
+_ALMOST_FULL: Final = 0.03  # So did a smaller fall if less than this share of the limit was still free.
 _TOP_OF_RISE: Final = 0.25  # Only this share of a rise shows its pace, since a restarted program first grows fast.
 _EARLIEST_MARGIN: Final = 1.5
 _LATEST_MARGIN: Final = 2.25
@@ -92,7 +93,9 @@ def estimate_time_left(
     if headroom <= 0:
         return NoEstimate.REACHES_LIMIT
     total_rise = float(marks[-1] - marks[0])
-    if total_rise < min_rise * headroom:
+    # In a short history, noise alone sets records. Second differences measure it without the slope.
+    noise = float(np.median(np.abs(np.diff(usages[is_known], 2))))
+    if total_rise < max(min_rise * headroom, _COMPARABLE_RATIO * noise):
         return NoEstimate.NOT_RISING
 
     # Without this interpolation, the growth during a gap would be one burst.
@@ -169,7 +172,7 @@ def _rescues(falls: list[_Fall], readings: Floats, limit: float) -> list[_Fall]:
     for fall in falls:
         peak = readings[fall.peak : fall.trough].max()
         size = peak - readings[fall.trough]
-        if limit - peak < _NEAR_LIMIT * size:
+        if limit - peak < max(_NEAR_LIMIT * size, _ALMOST_FULL * limit):
             near_limit.append(fall)
             top = min(top, peak - _TOP_OF_RISE * size)
     changes = np.diff(readings)

@@ -70,7 +70,7 @@ class Objectives(ApiResponse, frozen=True, kw_only=True):
 class QueryBody(ApiRequestBody, frozen=True):
     """A request for the present values of a query."""
 
-    source: PrometheusSource
+    source: Annotated[PrometheusSource, Meta(description="a Prometheus server with a query")]
 
 
 class QueryValues(ApiResponse, frozen=True, kw_only=True):

@@ -84,6 +84,15 @@ def test_only_clean_ups_well_below_the_limit_excuse_a_rise(hours: float, phase: 
     assert time_left.expected == pytest.approx(3600 * hours * (1 - phase), rel=0.4, abs=600)
 
 
+def test_a_small_fall_from_almost_full_is_a_kill() -> None:
+    assert isinstance(estimate(80 + 18 * ((24 * DAYS / 9 + 0.5) % 1) + NOISE), TimeLeft)
+
+
+def test_the_records_that_noise_sets_in_a_short_history_are_no_rise() -> None:
+    histories = np.random.default_rng(2).normal(65, 9, (200, 15))
+    assert sum(isinstance(estimate(usages), TimeLeft) for usages in histories) <= 5
+
+
 def test_a_rise_beyond_the_peaks_of_a_routine_is_continued() -> None:
     time_left = estimate(np.where(DAYS < -1.2, sawtooth(24, 80, 0.2), 90 + 50 * DAYS))
     assert isinstance(time_left, TimeLeft)
