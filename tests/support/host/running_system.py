@@ -27,10 +27,10 @@ SHOP_URL: Final = "http://shop.example/cart"
 PROMETHEUS_URL: Final = "http://a.example:9090"
 _SERVERS: Final = "10.78.0.1"
 _INSTANCES: Final = (f"10.78.0.2:{cart_service.PORT}", f"10.78.0.3:{cart_service.PORT}")
-_FILES: Final = "/run/system"
+FILES: Final = "/run/system"
 """A folder that each host has for itself, and that all its users can write to."""
 _NGINX_CONFIG: Final = f"""
-daemon off; pid {_FILES}/nginx.pid; error_log stderr; user www-data;
+daemon off; pid {FILES}/nginx.pid; error_log stderr; user www-data;
 events {{}}
 http {{
     access_log off;
@@ -70,19 +70,19 @@ class RunningSystem(NamedTuple):
         """Start both instances of the shop, in place of any that are running."""
         for host in (self.b, self.c):
             host.run('if [ -n "$SHOP" ]; then kill $SHOP; wait $SHOP || true; fi')
-            _start(host, "shop", f"shop {_SERVERS} {'repaired' if is_repaired else 'weak'}")
+            start_as(host, "shop", f"shop {_SERVERS} {'repaired' if is_repaired else 'weak'}")
             host.run("SHOP=$!")
         for instance in _INSTANCES:
-            _wait_for(self.a, f"curl -fsm 5 http://{instance}/cart")
+            wait_for(self.a, f"curl -fsm 5 http://{instance}/cart")
 
     def start_prometheus(self) -> None:
         """Start a Prometheus that scrapes `shop_requests_total` every five seconds."""
         require_programs("prometheus")
         job = {"job_name": "shop", "scrape_interval": "5s", "static_configs": [{"targets": _INSTANCES}]}
-        _write(self.a, f"{_FILES}/prometheus.yml", json.dumps({"scrape_configs": [job]}))
-        options = f"--config.file={_FILES}/prometheus.yml --storage.tsdb.path={_FILES}/metrics"
-        _start(self.a, "prometheus", f"prometheus {options}")
-        _wait_for(self.a, f"curl -fsm 5 {PROMETHEUS_URL}/api/v1/query?query=shop_requests_total | grep instance")
+        _write(self.a, f"{FILES}/prometheus.yml", json.dumps({"scrape_configs": [job]}))
+        options = f"--config.file={FILES}/prometheus.yml --storage.tsdb.path={FILES}/metrics"
+        start_as(self.a, "prometheus", f"prometheus {options}")
+        wait_for(self.a, f"curl -fsm 5 {PROMETHEUS_URL}/api/v1/query?query=shop_requests_total | grep instance")
 
     def start_client(self, name: str, url: str = SHOP_URL) -> None:
         """Request a URL from the host a, about twice a second."""
@@ -103,56 +103,62 @@ def running_system(folder: Path, *, is_repaired: bool = True) -> Iterator[Runnin
         system = RunningSystem(*hosts)
         for host in hosts:
             host.run(
-                f"cd {host.folder} && mkdir -m 1777 {_FILES} && echo {_SERVERS} shop.example >> /etc/hosts",
+                f"cd {host.folder} && mkdir -m 1777 {FILES} && echo {_SERVERS} shop.example >> /etc/hosts",
                 f"export PATH={Path(sys.executable).parent}:$PATH OPENBLAS_NUM_THREADS=1",
             )
-            _install_script(host, "shop", Path(cart_service.__file__).read_text())
+            install_script(host, "shop", Path(cart_service.__file__).read_text())
         _start_servers(system.a)
         system.start_shops(is_repaired=is_repaired)
         _start_peers(system)
         yield system
 
 
-def _start_servers(host: Host) -> None:
+def start_postgres(host: Host) -> None:
+    """Start a PostgreSQL that trusts the user `shop`, and wait until it is ready."""
     installations = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
     require(bool(installations), "PostgreSQL: apt-get install postgresql")
     programs = installations[-1]
-    data = f"{_FILES}/postgres"
-    _start(host, "postgres", f"{programs}/initdb -D {data} --auth=trust --username=shop --no-sync")
+    data = f"{FILES}/postgres"
+    start_as(host, "postgres", f"{programs}/initdb -D {data} --auth=trust --username=shop --no-sync")
     host.run("wait $!", f"echo host all all samenet trust >> {data}/pg_hba.conf")
     # Unlike the default, this kind of shared memory leaves no files in the machine's /dev/shm.
-    options = f"-h 0.0.0.0 -k {_FILES} --fsync=off --dynamic_shared_memory_type=mmap"
-    _start(host, "postgres", f"{programs}/postgres -D {data} {options}")
-    _start(host, "redis", "redis-server --protected-mode no --save ''")
-    _install_script(host, "rates", _RATES_PROGRAM)
-    _start(host, "rates", "rates")
-    _write(host, f"{_FILES}/nginx.conf", _NGINX_CONFIG)
-    host.run(f"nginx -e stderr -c {_FILES}/nginx.conf &> nginx.log &")
-    _wait_for(host, f"{programs}/pg_isready --host={_SERVERS}")
+    options = f"-h 0.0.0.0 -k {FILES} --fsync=off --dynamic_shared_memory_type=mmap"
+    start_as(host, "postgres", f"{programs}/postgres -D {data} {options}")
+    wait_for(host, f"{programs}/pg_isready --host={_SERVERS}")
+
+
+def _start_servers(host: Host) -> None:
+    start_postgres(host)
+    start_as(host, "redis", "redis-server --protected-mode no --save ''")
+    install_script(host, "rates", _RATES_PROGRAM)
+    start_as(host, "rates", "rates")
+    _write(host, f"{FILES}/nginx.conf", _NGINX_CONFIG)
+    host.run(f"nginx -e stderr -c {FILES}/nginx.conf &> nginx.log &")
 
 
 def _start_peers(system: RunningSystem) -> None:
     peer = "raftchaos peer --advertise $(hostname).example --listen 0.0.0.0:7480 --raft-listen 0.0.0.0:7481"
     system.a.run(f"{peer} &> peer.log &")
-    _wait_for(system.a, "raftchaos status --wait")
+    wait_for(system.a, "raftchaos status --wait")
     (token,) = re.findall(r"RAFTCHAOS_JOIN_TOKEN=\S+", system.a.run("raftchaos token create --join"))
     for host in (system.b, system.c):
         host.run(f"{token} {peer} --join a.example:7480 &> peer.log &")
     for host in (system.b, system.c):
-        _wait_for(host, "raftchaos status --wait")
+        wait_for(host, "raftchaos status --wait")
 
 
-def _start(host: Host, user: str, command: str) -> None:
+def start_as(host: Host, user: str, command: str) -> None:
     """Start a command in the background as a user, who may read the interpreter even in root's home."""
     rights = "--securebits=+no_setuid_fixup --inh-caps=+dac_override --ambient-caps=+dac_override"
     as_user = f"setpriv --reuid={user} --regid={user} --clear-groups {rights}"
     host.run(
         f"id {user} || useradd --system --no-log-init --user-group {user}",
-        f"env --chdir={_FILES} {as_user} {command} &>> {host.folder}/{user}.log &",
+        f"env --chdir={FILES} {as_user} {command} &>> {host.folder}/{user}.log &",
     )
 
 
-def _install_script(host: Host, name: str, source: str) -> None:
+def install_script(host: Host, name: str, source: str) -> None:
+    """Make a Python program a command of the host, so that discovery gives it that name."""
     _write(host, f"/usr/local/bin/{name}", f"#!{sys.executable}\n{source}")
     host.run(f"chmod 755 /usr/local/bin/{name}")
 
@@ -163,5 +169,6 @@ def _write(host: Host, path: str, text: str) -> None:
     host.run(f"install -m 644 {draft} {path}")
 
 
-def _wait_for(host: Host, command: str) -> None:
+def wait_for(host: Host, command: str) -> None:
+    """Repeat a command until it succeeds."""
     host.run(f"timeout 180 bash -c {shlex.quote(f'until {command}; do sleep 1; done')}")
