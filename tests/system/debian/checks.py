@@ -1,7 +1,8 @@
 """The tests that run in the Debian virtual machine.
 
 They need features that a minimal host may lack: netem, the io controller of cgroup v2, or systemd as PID 1. They are
-skipped on such a host, but each must pass on Debian's kernel.
+skipped on such a host, but each must pass on Debian's kernel. That is also the oldest kernel that raftchaos supports,
+so the list has the tests of what depends most on the kernel's version.
 """
 
 from __future__ import annotations
@@ -12,12 +13,15 @@ from pathlib import Path
 from typing import Final
 
 from tests.support.host.netem_checks import NetemChecks
+from tests.support.host.network_namespaces import TwoHosts
 from tests.support.processes.peer_failures import PEER_FAILURES
 from tests.support.processes.virtual_machine import PROJECT_ROOT
 from tests.system.debian import kernel
 from tests.system.debian.machine import DebianMachine
 
 FAULTS: Final = "tests/system/faults"
+OBSERVER: Final = "tests/system/probes/test_service_observer.py"
+CONNECTIONS: Final = f"{FAULTS}/network/test_open_connections.py"
 CHECKS: Final = (
     *(f"{FAULTS}/network/test_queues.py::test_netem[{name}]" for name in NetemChecks.NAMES),
     f"{FAULTS}/resources/test_disks.py::test_writes_are_throttled",
@@ -34,8 +38,18 @@ CHECKS: Final = (
     f"{FAULTS}/test_systemd_unit.py::test_traffic_survives_a_reload_and_a_crash_and_ends_with_a_stop",
     *(
         f"tests/system/systemd/test_host_faults.py::test_a_fault_works_under_the_unit[{fault}]"
-        for fault in ("disk_throttle", "network_delay")
+        for fault in ("disk_throttle", "network_delay", "process_restart-of-a-dependency")
     ),
+    f"{OBSERVER}::test_exit_statuses_and_main_processes_are_known",
+    *(
+        f"{CONNECTIONS}::{test}[{address}]"
+        for test in (
+            "test_an_outage_resets_an_idle_connection_at_both_ends",
+            "test_a_failover_silences_only_the_old_connections",
+        )
+        for address in TwoHosts.THERE
+    ),
+    f"{CONNECTIONS}::test_the_reaper_closes_the_dead_connections[1.5]",
 )
 _PYTEST_ARGUMENTS: Final = (
     # Importing the other installed plug-ins would be slow in the guest.

@@ -132,3 +132,27 @@ def test_a_user_needs_access_to_the_namespace_of_a_service(shop: PodShop, scenar
 
 def test_the_three_commands_give_the_table(cart: RunningCart) -> None:
     cart.check_written_experiments(f"http://front.{NAMESPACE}/")
+
+
+def run_events(cart: RunningCart, *events: str, exit_code: int = 0) -> Json:
+    """Write the experiments without a page, run those of some events, and return the report."""
+    options = "--allow restartDependency --dns-name cache sessions --outage-seconds 15"
+    print(cart.shell(f"raftchaos init events --service cart --force {options}"))
+    files = " ".join(f"events/experiments/*-{event}.yaml" for event in events)
+    print(cart.shell(f"raftchaos run {files} --report report.json; [ $? = {exit_code} ]"))
+    report: Json = json.loads(cart.shell("cat report.json"))
+    return report
+
+
+def test_the_service_probe_agrees_with_a_client_about_each_event(cart: RunningCart, shop: PodShop) -> None:
+    instances = cart.wait_for(Answer.is_healthy)
+    caches = shop.pods("cache").keys()
+    report = run_events(cart, "short-outage", "down", "restart", "failover", "new-address")
+    cells = report["matrix"]
+    assert [(cell["verdict"], cell["outcome"]) for cell in cells] == [("passed", "degradedAndRecovered")] * 5
+    for entry in report["reports"]:
+        task = entry["task"]
+        during = [answer for answer in cart.answers if task["startedMs"] <= 1000 * answer.started_at <= task["endedMs"]]
+        assert any(map(Answer.is_error, during)), task
+    assert caches.isdisjoint(shop.pods("cache"))
+    assert cart.wait_for(Answer.is_healthy) == instances
