@@ -4,7 +4,8 @@ This is the only such estimate for disks, memory, connections and other amounts 
 takes less than a millisecond for two weeks of readings. Its principle is to expect only what has happened repeatedly.
 
 1. **Falls that are no routine are taken out of the history.** A sudden fall near the limit was a kill or a rescue, and
-   a single fall may never be repeated. The rise before such a fall and the rise after it are joined.
+   a single fall may never be repeated. The rise before such a fall and the rise after it are joined, unless the fall
+   undid all of an early rise.
 2. **Only the high-water mark counts**, which is the highest level so far. It stands still during noise, daily cycles
    and routine clean-ups, and rises if their peaks grow. The *headroom* is its distance to the limit.
 3. **The rise of the mark is divided into bursts**, at each pause that is comparable to the present one. Steady growth
@@ -131,8 +132,22 @@ def _high_water_marks(readings: Floats, limit: float, capacity: float) -> Floats
             # The first cycles of an old routine set records too, but those only show how high its peaks can be.
             is_old_routine = falls[0].peak < len(levels) / 2
             return np.maximum(marks, levels.min() + largest) if is_old_routine else marks
+        if not rescues and _is_early_reset(falls[0], levels, limit, negligible):
+            return marks
         levels = _without_falls(levels, rescues or falls)
     return np.maximum.accumulate(levels)
+
+
+def _is_early_reset(fall: _Fall, levels: Floats, limit: float, tolerance: float) -> bool:
+    """Return whether a fall undid the whole rise before that was halfway to the limit, as a log's first rotation does.
+
+    Nothing has built up then. If the fall is not repeated, half of the time is left when the mark rises again.
+    """
+    peak = levels[fall.peak]
+    trough = levels[fall.trough]
+    lowest_before = levels[: fall.peak + 1].min()
+    is_undone = trough - lowest_before <= max(tolerance, (peak - lowest_before) / _COMPARABLE_RATIO)
+    return bool(is_undone and limit - peak > peak - trough)
 
 
 def _without_spikes(readings: Floats) -> Floats:

@@ -84,6 +84,13 @@ def test_only_clean_ups_well_below_the_limit_excuse_a_rise(hours: float, phase: 
     assert time_left.expected == pytest.approx(3600 * hours * (1 - phase), rel=0.4, abs=600)
 
 
+def test_the_second_cycle_of_a_small_log_is_no_leak_until_it_outgrows_the_first() -> None:
+    first_cycle = np.linspace(0, 20, 30)
+    for length in range(1, 30):
+        assert estimate(np.append(first_cycle, first_cycle[:length])) is NoEstimate.NOT_RISING
+    assert isinstance(estimate(np.append(first_cycle, np.linspace(0, 45, 66))), TimeLeft)
+
+
 def test_a_small_fall_from_almost_full_is_a_kill() -> None:
     assert isinstance(estimate(80 + 18 * ((24 * DAYS / 9 + 0.5) % 1) + NOISE), TimeLeft)
 
