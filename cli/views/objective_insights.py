@@ -119,7 +119,8 @@ def analysis_parts(response: ObjectiveAnalysisResponse) -> list[RenderableType]:
         parts.append(left_out_line(summary.left_out))
     if (worst := summary.worst) is not None:
         parts.append(insight_line(response.node, max(0.0, now - worst.made_at), worst.status, worst.summary))
-        parts.append(f"  {escape(worst.recommendation)}")
+        if worst.recommendation:
+            parts.append(f"  {escape(worst.recommendation)}")
     return parts
 
 

@@ -44,7 +44,10 @@ def describe_discovery(discovery: Discovery) -> list[RenderableType]:
         peer_count = math.ceil(series_count / limits.MAX_PEER_SERIES)
         lines.append(f"These {series_count:,} series need at least {peer_count} peers that reach Prometheus.")
     if not series_count:
-        return ["Found no resource with a limit. Check that Prometheus scrapes their exporters.", *map(escape, lines)]
+        return [
+            "Found no resource that can run out. Check that Prometheus scrapes their exporters.",
+            *map(escape, lines),
+        ]
     return [rows, *map(escape, lines)]
 
 
@@ -52,7 +55,7 @@ def _remarks(resource: DiscoveredResource) -> Iterator[str]:
     """Yield one line with all that the table does not say about a resource, if there is anything."""
     sentences = []
     if resource.count_without_limit:
-        sentences.append(f"Left out {resource.count_without_limit:,} of {resource.count:,}, for lack of a limit.")
+        sentences.append(f"Left out {resource.count_without_limit:,} of {resource.count:,}, for lack of a maximum.")
     if resource.count and resource.note:
         sentences.append(resource.note)
     if resource.series and resource.tested_with is None:

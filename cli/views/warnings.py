@@ -76,8 +76,6 @@ def next_limit_lines(status: ClusterStatus) -> list[str]:
     breaches = {
         (warning.node, warning.metric) for warning in status.warnings if warning.status is InsightStatus.BREACHED
     }
-    if breaches - listed:
-        parts.append("the warnings below say what is beyond its limit already")
     if status.nodes_without_forecasts:
         parts.append(f"no forecast yet at {format_names(status.nodes_without_forecasts)}")
     if status.unchecked_nodes:
@@ -86,6 +84,10 @@ def next_limit_lines(status: ClusterStatus) -> list[str]:
     unknown += [summary.name for summary in status.objectives if summary.is_unknown]
     if unknown:
         parts.append(f"unknown for {format_names(unknown)}")
+    if breaches - listed:
+        if not lines and not parts:
+            parts.append("nothing else is expected to run out")
+        parts.insert(0, "the warnings below say what is beyond its limit already")
     if parts:
         lines.append(escape("; ".join(parts)))
     return lines or ["no resource is expected to run out"]

@@ -79,7 +79,7 @@ resources:
     # The buffers of replicas do not count toward `maxmemory`.
     used: redis_memory_used_bytes - redis_mem_not_counted_for_eviction_bytes or redis_memory_used_bytes
     capacity: redis_memory_max_bytes and on (cluster, instance) redis_instance_info{maxmemory_policy="noeviction"}
-    note: A server that evicts keys is meant to be full, and counts as having no limit.
+    note: Only servers with maxmemory and the policy noeviction are covered, since one that evicts keys is meant to be full.
     testedWith: redis_exporter 1.45.0, Redis 7.0 and 8.8
 
   - name: redis-clients

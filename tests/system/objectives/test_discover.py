@@ -70,7 +70,7 @@ def test_the_list_needs_no_peer(prometheus: PrometheusServer) -> None:
     assert result.returncode == 0, result.stderr
     text = " ".join(result.stdout.split())
     assert "redis-clients 30% 90% instance=a cert-manager (untested) 10.0 days left 7 days name=shop" in text
-    assert "redis-clients: Left out 1 of 2, for lack of a limit." in text
+    assert "redis-clients: Left out 1 of 2, for lack of a maximum." in text
 
 
 def test_an_objective_outlasts_an_outage_of_its_exporter(prometheus: PrometheusServer) -> None:

@@ -106,6 +106,13 @@ async def test_a_resource_without_an_insight_is_not_said_to_last(served: ServedP
     assert re.search("next to run out +unknown for memory_percent at node-2", (await ask("status")).out)
 
 
+async def test_a_busy_cpu_does_not_hide_that_the_resources_will_last(served: ServedPeers, ask: AsyncCliRunner) -> None:
+    analysts = [ReportingAnalyst(served, peer, BUSY_CPU) for peer in served.peers]
+    assert "nothing else is expected to run out" in (await ask("status")).out
+    analysts[1].report = replace(analysts[1].report, unknown_resources=("memory_percent",))
+    assert "nothing else" not in (await ask("status")).out
+
+
 @pytest.mark.parametrize(("seconds_later", "time"), [(0, "in 10 min"), (300, "in 5 min"), (900, "at any moment")])
 async def test_all_times_count_down_from_an_earlier_assessment(
     served: ServedPeers, ask: AsyncCliRunner, seconds_later: int, time: str
