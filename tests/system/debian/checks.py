@@ -38,7 +38,7 @@ CHECKS: Final = (
     f"{FAULTS}/test_systemd_unit.py::test_traffic_survives_a_reload_and_a_crash_and_ends_with_a_stop",
     *(
         f"tests/system/systemd/test_host_faults.py::test_a_fault_works_under_the_unit[{fault}]"
-        for fault in ("disk_throttle", "network_delay", "process_restart-of-a-dependency")
+        for fault in ("disk_throttle", "network_delay", "process_restart-of-a-dependency", "address_change")
     ),
     f"{OBSERVER}::test_exit_statuses_and_main_processes_are_known",
     *(
@@ -50,6 +50,11 @@ CHECKS: Final = (
         for address in TwoHosts.THERE
     ),
     f"{CONNECTIONS}::test_the_reaper_closes_the_dead_connections[1.5]",
+    *(
+        f"{OBSERVER}::test_a_service_is_seen_through_a_restart[{setting}]"
+        for setting in ("user", "cgroup", "namespace")
+    ),
+    f"{OBSERVER}::test_packets_are_read_in_the_sandbox_and_nothing_outlives_a_kill",
 )
 _PYTEST_ARGUMENTS: Final = (
     # Importing the other installed plug-ins would be slow in the guest.

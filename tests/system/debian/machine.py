@@ -23,8 +23,9 @@ _VIRTIOFSD_OPTIONS: Final = ("-o", "sandbox=chroot", "-o", "source=/", "-o", "ca
 """virtiofsd keeps a descriptor for each file ever looked up. `no_readdirplus` avoids that for files only listed."""
 _INIT: Final = """#!/bin/bash
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
-mount -t tmpfs run /run; mkdir -p /run/tmp /run/systemd/system /dev/pts /dev/shm /lib/modules/{version}
+mount -t tmpfs run /run; mkdir -p /run/systemd/system /dev/pts /dev/shm /lib/modules/{version}
 mount -t devpts pts /dev/pts; mount -t tmpfs shm /dev/shm; mount -t tmpfs units /etc/systemd/system
+mount --mkdir -t tmpfs scratch /scratch
 mount --bind {modules} /lib/modules/{version}
 ip link set lo up
 modprobe -a loop ext4 veth nf_tables sch_htb sch_netem
@@ -34,7 +35,7 @@ DefaultDependencies=no
 [Service]
 Type=exec
 Environment=PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
-Environment=HOME=/root TMPDIR=/run/tmp PYTHONPATH={project} PYTHONUNBUFFERED=1
+Environment=HOME=/root TMPDIR=/scratch PYTHONPATH={project} PYTHONUNBUFFERED=1
 WorkingDirectory={project}
 StandardOutput=file:/dev/ttyS1
 StandardError=file:/dev/ttyS1
@@ -50,7 +51,7 @@ UNIT
 exec {systemd} --unit=checks.target
 """
 """The script run as PID 1. No unit of the host starts: `/etc/systemd/system` is empty, and the target requires only the
-checks.
+checks. Temporary files are not in /tmp, which may hold the project, nor in /run, which a simulated host replaces.
 """
 
 

@@ -94,7 +94,7 @@ def is_well(activity: ServiceActivity) -> bool:
 
 
 @pytest.fixture(scope="module")
-def host_with_peer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
+def shared_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
     require_programs("ip", "nft", "setpriv")
     with simulated_hosts(tmp_path_factory.mktemp("hosts"), "a") as (host,):
         (host.folder / "in-unit").write_text(IN_UNIT)
@@ -104,18 +104,23 @@ def host_with_peer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
             f"export PATH={Path(sys.executable).parent}:$PATH OPENBLAS_NUM_THREADS=1",
             "mkdir /run/cgroup && mount -t cgroup2 none /run/cgroup",
             f"export SLICE=/run/cgroup/test-{secrets.token_hex(4)}.slice",
-            "raftchaos peer --name a &> peer.log &",
-            "timeout 180 sh -c 'until raftchaos status --wait; do sleep 2; done'",
         )
         yield host
 
 
+@pytest.fixture(scope="module")
+def peer(shared_host: Host) -> None:
+    shared_host.run(
+        "raftchaos peer --name a &> peer.log &", "timeout 180 sh -c 'until raftchaos status --wait; do sleep 2; done'"
+    )
+
+
 @pytest.fixture
-def host(host_with_peer: Host) -> Iterator[Host]:
-    start(host_with_peer, "cache", "cache 7000")
-    yield host_with_peer
-    host_with_peer.attempt(STOP_PROGRAMS)
-    host_with_peer.run("while [ -d $SLICE ]; do rmdir $SLICE/*.service $SLICE; sleep 0.1; done")
+def host(shared_host: Host) -> Iterator[Host]:
+    start(shared_host, "cache", "cache 7000")
+    yield shared_host
+    shared_host.attempt(STOP_PROGRAMS)
+    shared_host.run("while [ -d $SLICE ]; do rmdir $SLICE/*.service $SLICE; sleep 0.1; done")
 
 
 def start(host: Host, name: str, arguments: str, **identity: Any) -> Program:
@@ -141,18 +146,29 @@ def injected(host: Host, fault: str) -> Iterator[None]:
         host.run(f"raftchaos fault revert {task}")
 
 
-@pytest.mark.parametrize("setting", SETTINGS)
-def test_a_service_is_seen_under_faults_and_through_a_restart(host: Host, setting: str) -> None:
-    shop = start_shop(host, setting)
+def watch_shop_beside_billing(host: Host, setting: str) -> Observer:
+    """Start the shop's client and another service with its own, and watch the shop."""
     start_browser(host, setting)
     start(host, "billing", "shop 8001 127.0.0.1 7000")
     start(host, "browser", "browse http://127.0.0.1:8001/invoices")
-    observer = Observer(host)
+    return Observer(host)
 
-    second = observer.wait_for(lambda activity: is_well(activity) and link(activity).keep_alive_ms)
-    assert link(second).keep_alive_ms == 1000 * web_program.KEEP_ALIVE_SECONDS
-    kinds = {(message.is_sent, message.size_class) for message in link(second).messages}
-    assert kinds == {(True, size_class(10)), (False, size_class(1000))}
+
+def check_only_shop_was_seen(observer: Observer) -> None:
+    activities = observer.activities()
+    assert len(activities) == len(observer.results())
+    assert {route.route for activity in activities for route in activity.routes} == {ROUTE}
+    links = {(link.role, link.port) for activity in activities for link in activity.links}
+    assert links == {(LinkRole.CLIENTS, 8000), (LinkRole.DEPENDENCY, 0)}
+    assert {activity.instance for activity in activities} == {""}
+
+
+@pytest.mark.usefixtures("peer")
+@pytest.mark.parametrize("setting", SETTINGS)
+def test_a_service_is_seen_under_faults(host: Host, setting: str) -> None:
+    start_shop(host, setting)
+    observer = watch_shop_beside_billing(host, setting)
+    observer.wait_for(is_well)
 
     with injected(host, "latency --set latencyMs=700"):
         observer.wait_for(lambda activity: route(activity).good and route(activity).slowest_ms > 600)
@@ -173,6 +189,18 @@ def test_a_service_is_seen_under_faults_and_through_a_restart(host: Host, settin
         assert not link(second).attempts, "a retransmitted SYN is no new attempt"
     observer.wait_for(is_well)
     assert any(link(activity).unacknowledged_ms for activity in observer.activities())
+    assert not any(activity.started or activity.ended for activity in observer.activities())
+    check_only_shop_was_seen(observer)
+
+
+@pytest.mark.parametrize("setting", SETTINGS)
+def test_a_service_is_seen_through_a_restart(host: Host, setting: str) -> None:
+    shop = start_shop(host, setting)
+    observer = watch_shop_beside_billing(host, setting)
+    second = observer.wait_for(lambda activity: is_well(activity) and link(activity).keep_alive_ms)
+    assert link(second).keep_alive_ms == 1000 * web_program.KEEP_ALIVE_SECONDS
+    kinds = {(message.is_sent, message.size_class) for message in link(second).messages}
+    assert kinds == {(True, size_class(10)), (False, size_class(1000))}
 
     shop.stop()
     observer.wait_for(lambda activity: not activity.processes and not activity.ended)
@@ -181,14 +209,10 @@ def test_a_service_is_seen_under_faults_and_through_a_restart(host: Host, settin
     start_shop(host, setting)
     observer.wait_for(is_well)
 
+    check_only_shop_was_seen(observer)
     activities = observer.activities()
-    assert len(activities) == len(observer.results())
-    assert {route.route for activity in activities for route in activity.routes} == {ROUTE}
-    links = {(link.role, link.port) for activity in activities for link in activity.links}
-    assert links == {(LinkRole.CLIENTS, 8000), (LinkRole.DEPENDENCY, 0)}
     assert [(event.name, event.is_main) for activity in activities for event in activity.ended] == [("shop", True)]
     assert [(event.name, event.is_main) for activity in activities for event in activity.started] == [("shop", True)]
-    assert {activity.instance for activity in activities} == {""}
 
 
 def test_packets_are_read_in_the_sandbox_and_nothing_outlives_a_kill(host: Host) -> None:

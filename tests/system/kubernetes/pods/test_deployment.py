@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -144,6 +146,20 @@ def run_events(cart: RunningCart, *events: str, exit_code: int = 0) -> Json:
     return report
 
 
+def change_cart(pods: PodCluster, cleanup: ExitStack, **fields: object) -> None:
+    """Replace fields of the cart's container until the end of the test."""
+
+    def patch(changes: Json) -> None:
+        template = {"spec": {"containers": [{"name": "on-8080", **changes}]}}
+        pods.kubectl(
+            "-n", NAMESPACE, "patch", "deployment/cart", "--patch", json.dumps({"spec": {"template": template}})
+        )
+        pods.kubectl("-n", NAMESPACE, "rollout", "status", "deployment/cart", "--timeout=2m")
+
+    cleanup.callback(patch, {name: cart_container().get(name) for name in fields})
+    patch(fields)
+
+
 def test_the_service_probe_agrees_with_a_client_about_each_event(cart: RunningCart, shop: PodShop) -> None:
     instances = cart.wait_for(Answer.is_healthy)
     caches = shop.pods("cache").keys()
@@ -156,3 +172,38 @@ def test_the_service_probe_agrees_with_a_client_about_each_event(cart: RunningCa
         assert any(map(Answer.is_error, during)), task
     assert caches.isdisjoint(shop.pods("cache"))
     assert cart.wait_for(Answer.is_healthy) == instances
+
+
+def test_a_pod_that_keeps_the_old_address_fails(cart: RunningCart, pods: PodCluster, cleanup: ExitStack) -> None:
+    address = pods.read("-n", NAMESPACE, "service", "sessions")["spec"]["clusterIP"]
+    change_cart(pods, cleanup, env=[{"name": "REDIS", "value": f"{address}:16379"}])
+    cart.wait_for(Answer.is_healthy)
+    task = run_events(cart, "new-address", exit_code=1)["task"]
+    assert task["service"]["observed"]["result"] == "notRecovered"
+
+
+def test_a_restart_by_the_kubelet_is_shown(
+    cart: RunningCart, pods: PodCluster, shop: PodShop, cleanup: ExitStack
+) -> None:
+    needs_cache = {"httpGet": {"path": "/", "port": 8080}, "periodSeconds": 2, "timeoutSeconds": 10}
+    change_cart(pods, cleanup, livenessProbe={**needs_cache, "initialDelaySeconds": 5})
+    cart.wait_for(Answer.is_healthy)
+    observed = run_events(cart, "down", exit_code=1)["task"]["service"]["observed"]
+    assert observed["cause"] == "crashed"
+    assert observed["restarts"] == shop.restarts("cart") > 0
+    assert "liveness" in observed["advice"]
+
+
+@pytest.mark.parametrize("fault", ["dead_connections", "address_change --set name=sessions"])
+def test_a_killed_peer_leaves_no_fault(cart: RunningCart, pods: PodCluster, shop: PodShop, fault: str) -> None:
+    def rules() -> str:
+        return "".join(shop.run(pod, "/usr/sbin/nft", "list", "tables") for pod in shop.pods("cart").values())
+
+    instances = cart.wait_for(Answer.is_healthy)
+    task = cart.read(f"fault inject {fault} --set service=cart --set dependency=cache --duration 5m")["id"]
+    assert rules()
+    os.kill(pods.node_peer_pid(), signal.SIGKILL)  # Its container ends, with the reaper.
+    cart.shell(f"raftchaos task cancel {task}; raftchaos task watch {task}; true")
+    assert cart.wait_for(Answer.is_healthy) == instances
+    wait_until(lambda: not rules(), 60, "no rule is left", 0.5)
+    pods.wait_ready()
