@@ -84,7 +84,7 @@ def test_a_frozen_or_killed_node_is_never_shown_as_active(cluster: Cluster) -> N
             victim.signal(signal.SIGCONT)
         assert re.search(rf"^ *{victim.name} +(unreachable|failed)", status, re.M), status
         assert f"The warnings of {victim.name} are unknown" in status
-        assert re.search("safe to start +no: (?!the CPU usage)", status)
+        assert re.search(r"safe to start +no: (the CPU usage[^;]*forecast\s+yet;\s+)?(?!the CPU usage)", status), status
     assert f"the node {victim.name} does not answer" in witness.cli("analytics", "health", "--node", victim.name).stderr
 
 
