@@ -187,7 +187,7 @@ def _rescues(falls: list[_Fall], readings: Floats, limit: float) -> list[_Fall]:
     for fall in falls:
         peak = readings[fall.peak : fall.trough].max()
         size = peak - readings[fall.trough]
-        if limit - peak < max(_NEAR_LIMIT * size, _ALMOST_FULL * limit):
+        if limit - peak < max(_NEAR_LIMIT * size, _ALMOST_FULL * abs(limit)):
             near_limit.append(fall)
             top = min(top, peak - _TOP_OF_RISE * size)
     changes = np.diff(readings)

@@ -95,6 +95,11 @@ def test_a_small_fall_from_almost_full_is_a_kill() -> None:
     assert isinstance(estimate(80 + 18 * ((24 * DAYS / 9 + 0.5) % 1) + NOISE), TimeLeft)
 
 
+def test_a_small_jump_from_near_a_lower_limit_is_a_rescue() -> None:
+    free_space = 120 - 18 * ((24 * DAYS / 9 + 0.5) % 1) + NOISE
+    assert isinstance(estimate_time_left(DAY * DAYS, -free_space, -100), TimeLeft)
+
+
 def test_the_records_that_noise_sets_in_a_short_history_are_no_rise() -> None:
     histories = np.random.default_rng(2).normal(65, 9, (200, 15))
     assert sum(isinstance(estimate(usages), TimeLeft) for usages in histories) <= 5
