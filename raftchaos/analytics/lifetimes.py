@@ -25,7 +25,7 @@ class Lifetime(Record, frozen=True):
 
     @property
     def seconds(self) -> float:
-        """The time between the two."""
+        """The time from the first reading to the last."""
         return self.last_at - self.first_at
 
     @property

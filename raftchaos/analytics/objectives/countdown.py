@@ -10,7 +10,7 @@ from raftchaos.analytics.objectives.objective_series import ObjectiveSeries
 from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit, NoInsightReason
 from raftchaos.analytics.spec.objective import DAY_SECONDS
 
-_THE_DATE: Final = Limit(0.0, "lower", "objective")
+_NO_DAYS_LEFT: Final = Limit(0.0, "lower", "objective")
 
 
 class CountdownSeries(ObjectiveSeries):
@@ -57,7 +57,7 @@ class CountdownSeries(ObjectiveSeries):
             predicted=days_left,
             low=days_left,
             high=days_left,
-            limit=_THE_DATE,
+            limit=_NO_DAYS_LEFT,
             crossing=Crossing(earliest=date, expected=date, latest=date) if is_ahead else None,
             is_countdown=True,
         )
