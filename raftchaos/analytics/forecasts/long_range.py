@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import dataclass
+from statistics import NormalDist
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -26,6 +27,7 @@ MIN_LONG_HISTORY: Final = 3 * DAY
 _HORIZON_PER_HISTORY: Final = 2.2  # two weeks, which Prometheus keeps by default, give the longest forecast
 _MAX_CALIBRATED_STEPS: Final = 360  # bounds the cost of a backtest
 _INTERVAL_LEVEL: Final = 0.95
+_WIDTH_80_PER_95: Final = NormalDist().inv_cdf(0.9) / NormalDist().inv_cdf(0.975)  # by a normal approximation
 _BUCKETS: Final = 300  # each ends about 3 % further ahead than the one before, which bounds the error of a time
 
 
@@ -38,7 +40,7 @@ class ForecastRange(NamedTuple):
 
 
 class TimeToLimit(NamedTuple):
-    """The seconds until a forecast, and each bound of its 95 % interval, first reach a limit."""
+    """The seconds until a forecast, and each bound of its 80 % interval, first reach a limit."""
 
     expected: float
     earliest: float
@@ -89,7 +91,8 @@ class LongRangeForecast:
 
     def time_to_limit(self, limit: Limit, now: float) -> TimeToLimit | None:
         """Return how long after `now` a limit will be reached, or None if that is not expected before `end`."""
-        nearer, farther = (self.high, self.low) if limit.side == "upper" else (self.low, self.high)
+        low, high = (self.median + _WIDTH_80_PER_95 * (bound - self.median) for bound in (self.low, self.high))
+        nearer, farther = (high, low) if limit.side == "upper" else (low, high)
         expected = self._seconds_until(self.median, limit, now)
         earliest = self._seconds_until(nearer, limit, now)
         if expected is None or earliest is None:

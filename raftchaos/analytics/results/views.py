@@ -352,10 +352,7 @@ class Limit(ApiObject, frozen=True):
 
 
 class Crossing(ApiObject, frozen=True):
-    """The time at which a metric will cross a limit, up to 30 days ahead, with its range.
-
-    That is an 80% range. Only for a load or a latency after the short forecast does it come from the 95% interval.
-    """
+    """The time at which a metric will cross a limit, up to 30 days ahead, with its 80% range."""
 
     earliest: float
     latest: float | None

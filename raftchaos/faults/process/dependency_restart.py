@@ -97,7 +97,9 @@ def _engine_of(name: str, container_ids: Sequence[str]) -> str:
 
 def finishes_restart_alone(version: EngineVersion) -> bool:
     """Return whether an engine is known to finish a restart after its client has gone. Podman does not promise it."""
-    return version.is_docker and not _FIRST_ABANDONING_DOCKER <= version.number < _FIRST_REPAIRED_DOCKER
+    if not (version.is_docker and version.number):
+        return False
+    return not _FIRST_ABANDONING_DOCKER <= version.number < _FIRST_REPAIRED_DOCKER
 
 
 class RestartWatch(Protocol):

@@ -73,6 +73,7 @@ def test_the_engine_says_which_containers_it_would_remove(engine: tuple[str, lis
         ("Engine", "24.0.6", False),
         ("Engine", "24.0.7", True),
         ("Engine", "29.1.0-rc.1", True),
+        ("Engine", "dev", False),
         ("Podman Engine", "5.4.2", False),
     ],
 )
