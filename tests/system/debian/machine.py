@@ -28,7 +28,7 @@ mount -t devpts pts /dev/pts; mount -t tmpfs shm /dev/shm; mount -t tmpfs units 
 mount --mkdir -t tmpfs scratch /scratch
 mount --bind {modules} /lib/modules/{version}
 ip link set lo up
-modprobe -a loop ext4 veth nf_tables sch_htb sch_netem
+modprobe -a loop ext4 tun veth nf_tables sch_htb sch_netem
 cat > /run/systemd/system/checks.service <<'UNIT'
 [Unit]
 DefaultDependencies=no
