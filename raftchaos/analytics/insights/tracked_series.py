@@ -35,14 +35,14 @@ class Pace(NamedTuple):
 
 
 class LatestReadings(NamedTuple):
-    """What an assessment needs besides the model."""
+    """The readings that an assessment needs besides the model."""
 
     recent: Series
     short_window: ShortWindow
 
 
 class TrackedSeries(ABC):
-    """One series. After each `refresh`, it has either an `insight` or the reason why that is `missing`."""
+    """A tracked series. After each `refresh`, it has either an `insight` or the reason why that is `missing`."""
 
     pace: ClassVar[Pace]
 

@@ -1,4 +1,4 @@
-"""One series of an objective, with its readings, its limits and its anomalies.
+"""A series of an objective, with its readings, its limits and its anomalies.
 
 Models and trends see only the readings that no fault affected. A breach is judged by all readings, and needs no model:
 the user has set the limit, and the service's clients suffer whatever the cause is.
@@ -45,7 +45,7 @@ _MAX_FAULT_FREE_AGE_SECONDS: Final = 900.0  # Readings from before a longer faul
 
 @dataclass(kw_only=True)
 class QueryState:
-    """What the series of one objective share. Times are in seconds since the epoch."""
+    """The state that the series of one objective share. Times are in seconds since the epoch."""
 
     objective: Objective
     node: str
@@ -60,7 +60,7 @@ class QueryState:
 
 
 class ObjectiveSeries(TrackedSeries):
-    """One series of an objective. Times are in seconds since the epoch."""
+    """A series of an objective. Times are in seconds since the epoch."""
 
     pace = _PACE
 

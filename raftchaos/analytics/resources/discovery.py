@@ -27,7 +27,7 @@ RunQuery = Callable[[PrometheusSource], Awaitable[Sequence[SeriesValue]]]
 """Returns the present, finite values of a query. It raises UsageError if the query is at fault."""
 
 _MAX_PART_SERIES: Final = limits.MAX_OBJECTIVE_SERIES * 4 // 5
-"""The rest of an objective's room is for the series that appear until the next discovery."""
+"""This leaves a fifth of an objective's series for those that appear until the next discovery."""
 _RECENT_RANGES: Final = ("[10m:10s]", "[1d:5m]")
 """The subqueries in which a missing resource counts as recently seen. The first finds one that was there briefly."""
 _OLD_SCRAPES_QUERY: Final = "count(up offset 1d)"

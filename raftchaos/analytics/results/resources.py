@@ -1,4 +1,4 @@
-"""What a discovery has found out about the exhaustible resources in a Prometheus."""
+"""The results of a search for the exhaustible resources in a Prometheus."""
 
 from __future__ import annotations
 

@@ -87,6 +87,7 @@ def _can_be_passed_on(baseline: _Baseline, now_ms: int) -> bool:
 
 def _continues(probe: WatchingProbe, earlier: WatchingProbe) -> bool:
     """Return whether two probes of one run watch the same link. Between two runs, the service may have been changed."""
-    new, old = probe.observation, earlier.observation
+    new = probe.observation
+    old = earlier.observation
     is_same_place = (new.kubernetes_namespace, new.pods) == (old.kubernetes_namespace, old.pods)
     return probe.run_started_ms == earlier.run_started_ms and is_same_place and new.selection == old.selection

@@ -56,7 +56,7 @@ class RouteNames:
         segments = [segment for segment in path.split(b"/") if segment]
         template = ""
         for segment in segments[:_MAX_SEGMENTS]:
-            template += f"/{_shown(segment) if self._is_word(template, segment) else _PLACEHOLDER}"
+            template += f"/{_mask_word(segment) if self._is_word(template, segment) else _PLACEHOLDER}"
         return f"{template}/..." if len(segments) > _MAX_SEGMENTS else template
 
     def _is_word(self, parent: str, segment: bytes) -> bool:
@@ -70,7 +70,7 @@ class RouteNames:
         return segment in words
 
 
-def _shown(word: bytes) -> str:
+def _mask_word(word: bytes) -> str:
     """Return a common word as it is. Of any other, show the length, and less than half of the letters."""
     if is_common_word(word):
         return word.decode()

@@ -1,4 +1,4 @@
-"""What is usual for a service before the first fault, and how long it has to be watched to know that."""
+"""The usual behavior of a service before the first fault, and the time that it takes to observe it."""
 
 from __future__ import annotations
 
