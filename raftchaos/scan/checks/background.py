@@ -25,7 +25,7 @@ from raftchaos.scan.checks.framework import later_damage
 from raftchaos.scan.checks.framework.check import Check, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.checks.framework.lasting_change import describe_lasting_change, judge_deviations
 from raftchaos.scan.checks.framework.later_damage import LaterDamage, describe_damage
-from raftchaos.scan.history.aftermath import CallOrigin
+from raftchaos.scan.history.deviations import CallOrigin
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
@@ -97,7 +97,7 @@ CHECK = Check(
     judge=judge,
     describe=describe,
     needs_exploration=False,
-    judges_aftermath=True,
+    judges_recovery=True,
     explains_restarts=True,
     compares_requests=True,
 )

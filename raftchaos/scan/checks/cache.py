@@ -29,7 +29,7 @@ from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.checks.framework.lasting_change import LastingChange, harm_of
-from raftchaos.scan.history.aftermath import Deviations, WrongResponse
+from raftchaos.scan.history.deviations import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested

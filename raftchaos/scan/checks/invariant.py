@@ -13,8 +13,8 @@ from typing import Final
 from raftchaos.common.records.record import Record, Text
 from raftchaos.scan.checks.framework import later_damage
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.aftermath import NO_INVARIANT, Verification
 from raftchaos.scan.history.deployments import DeploymentHistory
+from raftchaos.scan.history.deviations import NO_INVARIANT, Verification
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap
@@ -140,7 +140,7 @@ CHECK = Check(
     judge=judge,
     describe=describe,
     needs_reproduction=False,
-    judges_aftermath=True,
+    judges_recovery=True,
     judges_verification=True,
     required_option="--verify",
     applies_to_sqlite=True,
@@ -151,7 +151,7 @@ DEPLOYMENT_CHECK = DeploymentCheck(
     judge=judge_deployment,
     describe=describe_deployment,
     needs_reproduction=False,
-    judges_aftermath=True,
+    judges_recovery=True,
     judges_verification=True,
     required_option="--verify",
 )

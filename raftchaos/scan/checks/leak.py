@@ -127,7 +127,7 @@ CHECK = Check(
     judge=judge,
     describe=describe,
     needs_exploration=False,
-    judges_aftermath=True,
+    judges_recovery=True,
     needs_service=True,
 )
 

@@ -28,7 +28,7 @@ from raftchaos.scan.checks.framework.lasting_change import (
     judge_deviations,
     past_fault_type,
 )
-from raftchaos.scan.history.aftermath import CallOrigin, Deviations, WrongResponse
+from raftchaos.scan.history.deviations import CallOrigin, Deviations, WrongResponse
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
@@ -200,7 +200,7 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
-    judges_aftermath=True,
+    judges_recovery=True,
     explains_restarts=True,
     compares_requests=True,
     needs_service=True,

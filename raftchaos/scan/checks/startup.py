@@ -15,8 +15,8 @@ from typing import Final
 from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.checks.framework.lasting_change import harm_of
-from raftchaos.scan.history.aftermath import CallOrigin
 from raftchaos.scan.history.deployments import DeploymentEvent, StartHistory
+from raftchaos.scan.history.deviations import CallOrigin
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.settings import ScanSettings

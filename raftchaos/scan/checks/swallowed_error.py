@@ -40,9 +40,9 @@ from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.reports import fixes
 from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
-from raftchaos.scan.history.aftermath import CallOrigin
 from raftchaos.scan.history.claims import Claim, claim_of
 from raftchaos.scan.history.classifier import Classifier, tables_written_by
+from raftchaos.scan.history.deviations import CallOrigin
 from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.effects import count_calls, names_of
 from raftchaos.scan.history.essential_writes import essential_writes

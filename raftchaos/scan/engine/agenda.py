@@ -246,7 +246,7 @@ class ReplayAgenda(Agenda):
         return [self._check] if self.planners_of(trial) else []
 
     def is_decided(self) -> bool:
-        is_final = not self._check.judges_aftermath
+        is_final = not self._check.judges_recovery
         return is_final and any(isinstance(entry, Confirmed) for entry in self._trial_log)
 
     def complete(self, result: ScanResult) -> ScanResult:

@@ -72,57 +72,61 @@ class Confirmation:
         if (await self._workload.run_control(entry.history)).does_the_same:
             self._log.append(Cleared(entry.check, entry.trial, entry.reason.code, Refutation.SAME_WITHOUT_FAULTS))
 
-    async def confirm(self, sightings: Sequence[Seen]) -> None:
+    async def confirm(self, occurrences: Sequence[Seen]) -> None:
         """Decide the weaknesses of one history. Each ends as a finding, as cleared by evidence, or as flaky."""
         self._shared_repetitions.clear()
         try:
-            for sighting in sightings:
-                self._log.append(Examined(sighting))
-                await self._decide(sighting)
+            for occurrence in occurrences:
+                self._log.append(Examined(occurrence))
+                await self._decide(occurrence)
         finally:  # Not even the end of the scan may lose what a repetition has shown to another check.
             while self._unscreened:
                 self._screening.look_for_problems(self._unscreened.pop(0))
 
-    async def _decide(self, sighting: Seen) -> None:
-        check = sighting.check
-        history = sighting.history
-        if self._log.is_known(sighting):  # Another trial has confirmed it meanwhile.
-            self._screening.confirm(check, history, sighting.weakness)
+    async def _decide(self, occurrence: Seen) -> None:
+        check = occurrence.check
+        history = occurrence.history
+        if self._log.is_known(occurrence):  # Another trial has confirmed it meanwhile.
+            self._screening.confirm(check, history, occurrence.weakness)
             return
-        if self._is_refuted_by_normal_runs(sighting):
+        if self._is_refuted_by_normal_runs(occurrence):
             return
-        match await self._reproduce_within_limits(sighting):
+        match await self._reproduce_within_limits(occurrence):
             case _Reproduction.CONFIRMED:
-                self._screening.confirm(check, history, sighting.weakness)
+                self._screening.confirm(check, history, occurrence.weakness)
             case _Reproduction.DELAYED:
-                self._log.append(Cleared(check, sighting.trial, sighting.fingerprint, Refutation.DELAY))
+                self._log.append(Cleared(check, occurrence.trial, occurrence.fingerprint, Refutation.DELAY))
                 self._screening.record(check, history, None)
             case _Reproduction.FAILED:
-                if not self._is_refuted_by_normal_runs(sighting):
+                if not self._is_refuted_by_normal_runs(occurrence):
                     self._screening.record(check, history, Gap.NOT_REPRODUCED)
 
-    def _is_refuted_by_normal_runs(self, sighting: Seen) -> bool:
+    def _is_refuted_by_normal_runs(self, occurrence: Seen) -> bool:
         """Clear a weakness if the check no longer sees it, given the later runs without faults, and say so."""
-        check = sighting.check
-        judgment = self._screening.judge(check, sighting.history)
+        check = occurrence.check
+        judgment = self._screening.judge(check, occurrence.history)
         is_same = (
-            isinstance(judgment, Weakness) and fingerprint(check, sighting.trial, judgment) == sighting.fingerprint
+            isinstance(judgment, Weakness) and fingerprint(check, occurrence.trial, judgment) == occurrence.fingerprint
         )
         if is_same or judgment is Gap.CHECK_FAILED:
             return False
-        self._log.append(Cleared(check, sighting.trial, sighting.fingerprint, Refutation.SAME_WITHOUT_FAULTS))
-        self._screening.record(check, sighting.history, judgment, is_noticed_later=sighting.is_noticed_later)
+        self._log.append(Cleared(check, occurrence.trial, occurrence.fingerprint, Refutation.SAME_WITHOUT_FAULTS))
+        self._screening.record(check, occurrence.history, judgment, is_noticed_later=occurrence.is_noticed_later)
         return True
 
-    async def _reproduce_within_limits(self, sighting: Seen) -> _Reproduction:
+    async def _reproduce_within_limits(self, occurrence: Seen) -> _Reproduction:
         planner = self._workload.planner
         # Requests may have pools and backoffs of their own, so a failed reproduction in one says nothing of another.
-        similar_trials = (sighting.fingerprint, sighting.trial.site.request, planner.traits_of(sighting.trial).kind)
+        similar_trials = (
+            occurrence.fingerprint,
+            occurrence.trial.site.request,
+            planner.traits_of(occurrence.trial).kind,
+        )
         if self._failed_reproductions[similar_trials] >= _MAX_FAILED_REPRODUCTIONS:
             return _Reproduction.FAILED
         deadline = now() + _REPLAY_REPRODUCTION_SECONDS
         for _ in range(_REPLAY_REPRODUCTIONS if planner.is_replay else 1):
-            reproduction = await self._reproduce(sighting)
+            reproduction = await self._reproduce(occurrence)
             await self._workload.tracer.verify()
             if reproduction is _Reproduction.CONFIRMED:
                 break
@@ -133,48 +137,48 @@ class Confirmation:
             self._failed_reproductions[similar_trials] += 1
         return reproduction
 
-    async def _reproduce(self, sighting: Seen) -> _Reproduction:
-        weakness = sighting.weakness
+    async def _reproduce(self, occurrence: Seen) -> _Reproduction:
+        weakness = occurrence.weakness
         if weakness.grace_seconds not in self._shared_repetitions:
-            if not (await self._workload.run_control(sighting.history)).has_passed:
+            if not (await self._workload.run_control(occurrence.history)).has_passed:
                 return _Reproduction.FAILED
             self._shared_repetitions[weakness.grace_seconds] = []
         if weakness.is_reproduced:
             return _Reproduction.CONFIRMED
-        first = await self._repetition(sighting, index=0)
-        result = self._compare(sighting, first.history)
+        first = await self._repetition(occurrence, index=0)
+        result = self._compare(occurrence, first.history)
         is_slow = first.seconds >= _QUICK_TRIAL_SECONDS
         if result is _Reproduction.FAILED or (result is _Reproduction.CONFIRMED and is_slow):
             return result
         if result is _Reproduction.DELAYED and weakness.may_end_with_time:
             return result
         # The first run is over, so late work must come twice to suggest that the target always does it.
-        second = await self._repetition(sighting, index=1)
-        return result if self._compare(sighting, second.history) is result else _Reproduction.FAILED
+        second = await self._repetition(occurrence, index=1)
+        return result if self._compare(occurrence, second.history) is result else _Reproduction.FAILED
 
-    async def _repetition(self, sighting: Seen, index: int) -> _Repetition:
+    async def _repetition(self, occurrence: Seen, index: int) -> _Repetition:
         """Return the first or the second repetition since the control, which runs unless another check has had it."""
-        repetitions = self._shared_repetitions[sighting.weakness.grace_seconds]
+        repetitions = self._shared_repetitions[occurrence.weakness.grace_seconds]
         if index == len(repetitions):
             started_at = now()
-            history = await self._workload.repeat(sighting.history, sighting.weakness.grace_seconds)
+            history = await self._workload.repeat(occurrence.history, occurrence.weakness.grace_seconds)
             repetitions.append(_Repetition(history, now() - started_at))
             self._on_repetition(history)
             self._unscreened.append(history)
         return repetitions[index]
 
-    def _compare(self, sighting: Seen, repetition: AnyHistory) -> _Reproduction:
-        judgment = self._screening.judge(sighting.check, repetition)
+    def _compare(self, occurrence: Seen, repetition: AnyHistory) -> _Reproduction:
+        judgment = self._screening.judge(occurrence.check, repetition)
         if judgment is None and repetition.gap is None:
-            return _Reproduction.DELAYED if self._is_delay(sighting, repetition) else _Reproduction.FAILED
-        return _Reproduction.CONFIRMED if _is_same_weakness(judgment, sighting.weakness) else _Reproduction.FAILED
+            return _Reproduction.DELAYED if self._is_delay(occurrence, repetition) else _Reproduction.FAILED
+        return _Reproduction.CONFIRMED if _is_same_weakness(judgment, occurrence.weakness) else _Reproduction.FAILED
 
-    def _is_delay(self, sighting: Seen, repetition: AnyHistory) -> bool:
+    def _is_delay(self, occurrence: Seen, repetition: AnyHistory) -> bool:
         """Return whether a repetition that has passed is evidence that the target had only needed more time."""
-        if not sighting.weakness.grace_seconds:
+        if not occurrence.weakness.grace_seconds:
             return False
-        shows_delay = functools.partial(self._workload.shows_delay, sighting.check, sighting.history, repetition)
-        return sighting.weakness.may_end_with_time or self._errors.call(sighting.check, shows_delay, False)
+        shows_delay = functools.partial(self._workload.shows_delay, occurrence.check, occurrence.history, repetition)
+        return occurrence.weakness.may_end_with_time or self._errors.call(occurrence.check, shows_delay, False)
 
 
 def _is_same_weakness(judgment: Judgment, weakness: Weakness) -> bool:

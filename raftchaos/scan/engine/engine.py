@@ -166,7 +166,7 @@ class Engine:
     def _result_of(self, loop: TrialLoop, stopped_by: Gap | None, duration_seconds: float) -> ScanResult:
         context = self._context
         workload = loop.workload
-        open_suspects = {suspect.trial.key for suspect in trials_to_run_alone(loop.log.leads)}
+        open_suspects = {suspect.trial.key for suspect in trials_to_run_alone(loop.log.follow_up_entries)}
         conclusions = conclude(loop.log, open_suspects)
         unfinished = stopped_by or Gap.CANCELLED
         coverage = Coverage(loop.agenda.plans, conclusions, unfinished)

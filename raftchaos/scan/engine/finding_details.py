@@ -27,7 +27,7 @@ _SHOWN_FRAMES: Final = 3
 """Several requests may share the innermost frame, and its callers tell them apart."""
 
 
-class _FirstSighting(NamedTuple):
+class _FirstOccurrence(NamedTuple):
     history: AnyHistory
     weakness: Weakness
     evidence: EvidenceSource[Any]
@@ -40,7 +40,7 @@ class DetailCollector:
         self._inspector = inspector
         self._redactor = Redactor(secrets)
         self._logs = TrialLogs()
-        self._sightings: dict[str, _FirstSighting] = {}
+        self._occurrences: dict[str, _FirstOccurrence] = {}
         self._stacks: dict[str, Sequence[Sequence[Stack]]] = {}
         """For each finding, the stacks that have waited for its call, and those for its read if it has one."""
         self._partner_stacks: dict[str, Sequence[Sequence[Stack]]] = {}
@@ -64,7 +64,7 @@ class DetailCollector:
         self, fingerprint: str, history: AnyHistory, weakness: Weakness, evidence: EvidenceSource[Any]
     ) -> None:
         """Record the trial that has revealed a new finding, and the source of its details."""
-        self._sightings[fingerprint] = _FirstSighting(history, weakness, evidence)
+        self._occurrences[fingerprint] = _FirstOccurrence(history, weakness, evidence)
         self._stacks.pop(fingerprint, None)  # Those of a less severe trial may be of another call.
         self._partner_stacks.pop(fingerprint, None)
 
@@ -75,7 +75,7 @@ class DetailCollector:
 
     def can_locate_between_trials(self, fingerprint: str) -> bool:
         """Return whether a finding can get its source location now, without disturbing the next trials."""
-        history, _, evidence = self._sightings[fingerprint]
+        history, _, evidence = self._occurrences[fingerprint]
         return self.can_locate and evidence.can_locate_between_trials(history)
 
     async def locate(self, fingerprints: Sequence[str]) -> None:
@@ -84,7 +84,7 @@ class DetailCollector:
             return
         try:
             for fingerprint in fingerprints:
-                history, weakness, evidence = self._sightings[fingerprint]
+                history, weakness, evidence = self._occurrences[fingerprint]
                 if not any(self._stacks.get(fingerprint, ())):
                     calls = [weakness.call] if weakness.read is None else [weakness.call, weakness.read]
                     self._stacks[fingerprint] = await evidence.waiting_stacks(history, calls, self._inspector)
@@ -99,7 +99,7 @@ class DetailCollector:
             await self._inspector.end_snapshots()
 
     async def _find_shared_code(self, fingerprint: str, inspector: Inspector) -> None:
-        history, weakness, evidence = self._sightings[fingerprint]
+        history, weakness, evidence = self._occurrences[fingerprint]
         if any(self._stacks.get(fingerprint, ())):
             self._shared_code |= await evidence.shared_code(history, weakness.call, inspector)
         if weakness.partner is not None and any(self._partner_stacks.get(fingerprint, ())):
@@ -107,7 +107,7 @@ class DetailCollector:
 
     def details(self) -> dict[str, FindingDetails]:
         """Return the details of each finding, by its fingerprint."""
-        return {key: self._details(key, *sighting) for key, sighting in self._sightings.items()}
+        return {key: self._details(key, *occurrence) for key, occurrence in self._occurrences.items()}
 
     def _details(
         self, fingerprint: str, history: AnyHistory, weakness: Weakness, evidence: EvidenceSource[Any]

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from raftchaos.scan.advice.catalog import with_advice
 from raftchaos.scan.checks.framework.check import CheckErrors
-from raftchaos.scan.engine.trial_log import Conclusion, Conclusions, Confirmed, Seen, Sighting
+from raftchaos.scan.engine.trial_log import Conclusion, Conclusions, Confirmed, Occurrence, Seen
 from raftchaos.scan.model.cases import AnyTrial, Gap, NotTested, Site
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.results.finding_details import FindingDetails
@@ -29,8 +29,8 @@ def findings_of(
 ) -> tuple[Finding, ...]:
     """Return one finding for each root cause, the most severe first. `details` is keyed by fingerprint."""
     findings = {}
-    for key, sightings in _by_fingerprint(conclusions).items():
-        findings[key] = _finding(sightings, dependencies, (details or {}).get(key, FindingDetails()), errors)
+    for key, occurrences in _by_fingerprint(conclusions).items():
+        findings[key] = _finding(occurrences, dependencies, (details or {}).get(key, FindingDetails()), errors)
     for symptom_key, cause_key in root_causes(conclusions).items():
         findings[cause_key] = _with_symptom(findings[cause_key], findings.pop(symptom_key))
     advised = with_advice(join_same_cause(list(findings.values())), dependencies)
@@ -49,18 +49,18 @@ def suspicions_of(
     for conclusion in conclusions.values():
         code = unfinished if conclusion.latest is None else Gap.NOT_REPRODUCED
         weaknesses = conclusion.unconfirmed.values()
-        suspicions += [_unconfirmed_weakness(sighting, code, dependencies, errors) for sighting in weaknesses]
+        suspicions += [_unconfirmed_weakness(occurrence, code, dependencies, errors) for occurrence in weaknesses]
         suspicions += [_suspicious_reason(conclusion, reason) for reason in conclusion.suspicions.values()]
     return tuple(dict.fromkeys(suspicions))
 
 
 def _unconfirmed_weakness(
-    sighting: Seen, code: Gap, dependencies: Sequence[Dependency], errors: CheckErrors
+    occurrence: Seen, code: Gap, dependencies: Sequence[Dependency], errors: CheckErrors
 ) -> Suspicion:
-    finding = _finding([sighting], dependencies, FindingDetails(), errors)
+    finding = _finding([occurrence], dependencies, FindingDetails(), errors)
     return Suspicion(
         code=code,
-        check=sighting.check.name,
+        check=occurrence.check.name,
         site=finding.site,
         subject=finding.fingerprint,
         explanation=paragraph(finding.description.text, finding.description.caveat),
@@ -91,10 +91,10 @@ def _subject_of(trial: AnyTrial) -> str:
 def _by_fingerprint(conclusions: Conclusions) -> dict[str, list[Confirmed]]:
     by_fingerprint: defaultdict[str, list[Confirmed]] = defaultdict(list)
     for conclusion in conclusions.values():
-        for key, sighting in conclusion.confirmed.items():
-            by_fingerprint[key].append(sighting)
+        for key, occurrence in conclusion.confirmed.items():
+            by_fingerprint[key].append(occurrence)
     for same_cause in by_fingerprint.values():  # A finding shows its first trial, which must be its worst.
-        same_cause.sort(key=lambda sighting: sighting.precedence)
+        same_cause.sort(key=lambda occurrence: occurrence.precedence)
     return by_fingerprint
 
 
@@ -107,17 +107,17 @@ def root_causes(conclusions: Conclusions) -> dict[str, str]:
     return {symptom_key: cause_key for symptom_key, cause_key in causes.items() if cause_key not in causes}
 
 
-def _explains(cause: Sequence[Sighting], symptom: Sequence[Sighting]) -> bool:
-    if all(cause[0].check.name in sighting.weakness.symptom_of for sighting in symptom):
+def _explains(cause: Sequence[Occurrence], symptom: Sequence[Occurrence]) -> bool:
+    if all(cause[0].check.name in occurrence.weakness.symptom_of for occurrence in symptom):
         return _blamed_site(symptom[0]) in map(_blamed_site, cause)
     if symptom[0].check.name not in cause[0].check.explains:
         return False
-    return {sighting.trial.key for sighting in symptom} <= {sighting.trial.key for sighting in cause}
+    return {occurrence.trial.key for occurrence in symptom} <= {occurrence.trial.key for occurrence in cause}
 
 
-def _blamed_site(sighting: Sighting) -> Site:
-    site = sighting.trial.site
-    call = sighting.weakness.call
+def _blamed_site(occurrence: Occurrence) -> Site:
+    site = occurrence.trial.site
+    call = occurrence.weakness.call
     return Site(site.request, site.dependency if call is None else call.proxy)
 
 
@@ -132,19 +132,19 @@ def _with_symptom(cause: Finding, symptom: Finding) -> Finding:
 
 
 def _finding(
-    sightings: Sequence[Sighting], dependencies: Sequence[Dependency], details: FindingDetails, errors: CheckErrors
+    occurrences: Sequence[Occurrence], dependencies: Sequence[Dependency], details: FindingDetails, errors: CheckErrors
 ) -> Finding:
-    check = sightings[0].check
-    trial = sightings[0].trial
-    weakness = sightings[0].weakness
+    check = occurrences[0].check
+    trial = occurrences[0].trial
+    weakness = occurrences[0].weakness
     finding = Finding(
-        fingerprint=sightings[0].fingerprint,
+        fingerprint=occurrences[0].fingerprint,
         check=check.base_name,
         cause=weakness.cause,
         severity=weakness.severity,
-        sites=tuple(sighting.trial.site for sighting in sightings),
+        sites=tuple(occurrence.trial.site for occurrence in occurrences),
         evidence=weakness.evidence,
-        further_evidence=tuple(sighting.weakness.evidence for sighting in sightings[1:]),
+        further_evidence=tuple(occurrence.weakness.evidence for occurrence in occurrences[1:]),
         replay=str(Replay.of(check.name, trial, weakness.cause)),
         damage=weakness.damage,
         rows=weakness.rows,

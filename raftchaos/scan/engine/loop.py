@@ -91,7 +91,7 @@ class TrialLoop:
         self._first_round_histories: list[AnyHistory] = []
         self._postpones_minor_weaknesses = False
         self._batch: Sequence[AnyTrial] = ()
-        self._lead_count_before_batch = 0
+        self._follow_up_count_before_batch = 0
         workload.listener = self
 
     # ---- The rounds
@@ -176,13 +176,13 @@ class TrialLoop:
 
     async def _run_batch(self, batch: Sequence[AnyTrial], suspect: PossibleCause | None = None) -> None:
         self._batch = batch
-        self._lead_count_before_batch = len(self.log.leads)
+        self._follow_up_count_before_batch = len(self.log.follow_up_entries)
         async with self._skipping_refused_faults():
             if any(map(self.needs_run, batch)):
                 await self.workload.run(batch, is_suspect=suspect is not None)
         self.screening.end_batch()
         self.progress.end_batch()
-        await self.workload.check_health(None if suspect is None else suspect.disturbance)
+        await self.workload.check_health(None if suspect is None else suspect.malfunction)
 
     @contextlib.asynccontextmanager
     async def _skipping_refused_faults(self) -> AsyncIterator[None]:
@@ -218,8 +218,8 @@ class TrialLoop:
                     self.screening.note_recovery(trial)
             case events.NoticedLater():
                 self.screening.note_later_facts(event)
-            case events.Disturbance():
-                self.screening.note_disturbance(event)
+            case events.Malfunction():
+                self.screening.note_malfunction(event)
             case events.Interfered(trials):
                 self.agenda.separate(trials)
             case events.FollowUp(trial, source):
@@ -250,15 +250,15 @@ class TrialLoop:
 
     def should_end_batch(self) -> bool:
         """Return whether a suspect is waiting, or the remaining time is needed elsewhere."""
-        has_new_leads = len(self.log.leads) > self._lead_count_before_batch
-        return (has_new_leads and self._next_suspect() is not None) or self._must_leave_remaining_time(self._batch)
+        has_new_entries = len(self.log.follow_up_entries) > self._follow_up_count_before_batch
+        return (has_new_entries and self._next_suspect() is not None) or self._must_leave_remaining_time(self._batch)
 
     # ---- Confirming
 
     def _next_suspect(self) -> Suspect | None:
         is_time_short = self._context.remaining_seconds < _FINAL_BUDGET_SHARE * self._context.budget_seconds
         includes_minor = not self._postpones_minor_weaknesses or is_time_short or self.workload.has_verification
-        return choose_suspect(self.log.leads, includes_minor=includes_minor)
+        return choose_suspect(self.log.follow_up_entries, includes_minor=includes_minor)
 
     async def _examine_suspects(self) -> bool:
         """Give each suspect its runs, and announce the new findings. Return whether there was any suspect."""
@@ -273,20 +273,20 @@ class TrialLoop:
 
     async def _examine(self, suspect: Suspect) -> None:
         match suspect:
-            case UnconfirmedWeaknesses(sightings):
-                self._batch = [sightings[0].trial]
+            case UnconfirmedWeaknesses(occurrences):
+                self._batch = [occurrences[0].trial]
                 async with self._skipping_refused_faults():
-                    await self._confirmation.confirm(sightings)
+                    await self._confirmation.confirm(occurrences)
                 if not self.agenda.is_decided():
                     await self.workload.check_health()
             case UnexplainedSuspicion(entry):
                 await self._confirmation.explain(entry)
-            case PossibleCause(trial, disturbance):
+            case PossibleCause(trial, malfunction):
                 self.agenda.reopen(trial)
                 for _ in range(_MAX_BATCHES_PER_SUSPECT):
                     if trial.key in self.agenda.pending:
                         await self._run_batch([trial], suspect)
-                self.log.append(RanAlone(trial, None if disturbance is None else disturbance.subject))
+                self.log.append(RanAlone(trial, None if malfunction is None else malfunction.subject))
             case _:
                 assert_never(suspect)
 

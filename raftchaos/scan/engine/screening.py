@@ -23,7 +23,7 @@ from raftchaos.scan.engine.trial_log import (
 )
 from raftchaos.scan.model.accepted_entries import Acceptance, is_accepted_for
 from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, Gap, NotTested
-from raftchaos.scan.procedures.events import Disturbance, NoticedLater, Ran
+from raftchaos.scan.procedures.events import Malfunction, NoticedLater, Ran
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.workloads.base import Workload
 
@@ -57,7 +57,7 @@ class Screening:
         """How often each trial has run, without its controls and its repetitions."""
         self.disturbed_dependencies: set[str] = set()
         self._passes_before_recovery: dict[bytes, list[Judged]] = {}
-        """The judgments of the aftermath that enter the log once the request of their trial has worked again."""
+        """The judgments of the recovery that enter the log once the request of their trial has worked again."""
 
     # ---- Events
 
@@ -79,8 +79,8 @@ class Screening:
         may_run_again = not history.took_effect
         has_damaged_data = False
         for check in checks:
-            judgment = self.judge(check, history) if history.took_effect or check.judges_aftermath else None
-            if run.awaits_recovery and check.judges_aftermath and judgment is None and history.gap is None:
+            judgment = self.judge(check, history) if history.took_effect or check.judges_recovery else None
+            if run.awaits_recovery and check.judges_recovery and judgment is None and history.gap is None:
                 self._passes_before_recovery.setdefault(trial.key, []).append(Judged(check, trial))
             else:
                 self.record(check, history, judgment)
@@ -91,14 +91,14 @@ class Screening:
             self._agenda.finish(trial)
 
     def note_recovery(self, trial: AnyTrial) -> None:
-        """Let the checks of the aftermath pass a trial whose request has worked again."""
+        """Let the checks of the recovery pass a trial whose request has worked again."""
         for entry in self._passes_before_recovery.pop(trial.key, ()):
             self._log.append(entry)
 
-    def note_disturbance(self, disturbance: Disturbance) -> None:
-        """Log a disturbance. No trial that may have caused it counts as recovered before it has run alone."""
-        self._log.append(disturbance)
-        for trial in possible_causes(disturbance):
+    def note_malfunction(self, malfunction: Malfunction) -> None:
+        """Log a malfunction. No trial that may have caused it counts as recovered before it has run alone."""
+        self._log.append(malfunction)
+        for trial in possible_causes(malfunction):
             if self._passes_before_recovery.pop(trial.key, None):
                 self._log.append(NeedsOwnRun(trial))
 
@@ -109,12 +109,12 @@ class Screening:
         self._passes_before_recovery.clear()
 
     def note_later_facts(self, event: NoticedLater) -> None:
-        """Let the checks of the aftermath judge what has come to light after a trial."""
+        """Let the checks of the recovery judge what has come to light after a trial."""
         history = event.history
         trial = history.trial
         self._on_history(history, Occasion.NOTICED_LATER)
         for check in self._agenda.judges_of(trial):
-            if not check.judges_aftermath or check.judges_verification:
+            if not check.judges_recovery or check.judges_verification:
                 continue
             judgment = self.judge(check, history)
             if check.judges_latest_counts:
@@ -141,8 +141,8 @@ class Screening:
                 if not self._log.has_suspected(trial, judgment):
                     self._log.append(Suspected(check, trial, judgment))
             elif isinstance(judgment, Weakness):
-                sighting = Seen(check, trial, judgment, history)
-                if not (self._log.is_known(sighting) or self._log.has_seen(sighting)):
+                occurrence = Seen(check, trial, judgment, history)
+                if not (self._log.is_known(occurrence) or self._log.has_seen(occurrence)):
                     self.record(check, history, judgment)
 
     def skip(self, trial: AnyTrial, reason: Exemption) -> None:
@@ -163,9 +163,9 @@ class Screening:
         """Log a judgment. A weakness is a finding at once only if it is known, or needs no reproduction."""
         trial = history.trial
         if isinstance(judgment, Weakness):
-            sighting = Seen(check, trial, judgment, history, is_noticed_later)
-            if check.needs_reproduction and not self._log.is_known(sighting):
-                self._log.append(sighting)
+            occurrence = Seen(check, trial, judgment, history, is_noticed_later)
+            if check.needs_reproduction and not self._log.is_known(occurrence):
+                self._log.append(occurrence)
             else:
                 self.confirm(check, history, judgment)
             return
@@ -181,7 +181,7 @@ class Screening:
             check,
             trial,
             weakness,
-            explains_damage=check.judges_aftermath and history.has_damage,
+            explains_damage=check.judges_recovery and history.has_damage,
             scope=self._acceptance.scope_of(name, trial.site.request),
             is_accepted=is_accepted_for(name, trial.site.request, self._acceptance.entries),
         )

@@ -6,7 +6,7 @@ Each *suspect* therefore runs alone afterward. In the order of their urgency, th
 1. A trial in which a check has seen a weakness that is no finding yet. It gets a control and a repetition.
 2. A trial that has shown something suspicious which a control may explain.
 3. A trial whose request was not seen to work after it, one that a check has asked for, or one of the last few before a
-   temporary disturbance.
+   temporary malfunction.
 4. After lasting damage, each trial since the target last worked, until a finding explains that damage.
 """
 
@@ -16,10 +16,19 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.scan.engine.trial_log import Cleared, Confirmed, Examined, Lead, NeedsOwnRun, RanAlone, Seen, Suspected
+from raftchaos.scan.engine.trial_log import (
+    Cleared,
+    Confirmed,
+    Examined,
+    FollowUpEntry,
+    NeedsOwnRun,
+    RanAlone,
+    Seen,
+    Suspected,
+)
 from raftchaos.scan.model.cases import AnyTrial
 from raftchaos.scan.model.harms import Severity
-from raftchaos.scan.procedures.events import Disturbance, DisturbanceKind
+from raftchaos.scan.procedures.events import Malfunction, MalfunctionKind
 
 _RECENT_TRIALS: Final = 3
 """The number of trials that run again if the target has deviated, but has then recovered by itself."""
@@ -33,7 +42,7 @@ _MAX_TRIALS_BEFORE_STOP: Final = 12
 class UnconfirmedWeaknesses:
     """The weaknesses that checks have seen in one history, the worst first. They share their repetitions."""
 
-    sightings: tuple[Seen, ...]
+    occurrences: tuple[Seen, ...]
 
 
 @dataclass(frozen=True)
@@ -48,34 +57,34 @@ class PossibleCause:
     """A trial that must run alone, in order to see what it leaves behind."""
 
     trial: AnyTrial
-    disturbance: Disturbance | None = None
+    malfunction: Malfunction | None = None
     """The lasting damage to look for after that run, if there is any."""
 
 
 Suspect = UnconfirmedWeaknesses | UnexplainedSuspicion | PossibleCause
 
 
-def choose_suspect(leads: Sequence[Lead], *, includes_minor: bool = True) -> Suspect | None:
-    """Return the most urgent suspect that the leads of a log name, or None if all have been examined.
+def choose_suspect(entries: Sequence[FollowUpEntry], *, includes_minor: bool = True) -> Suspect | None:
+    """Return the most urgent suspect that the entries of a log name, or None if all have been examined.
 
     Args:
         includes_minor: Whether weaknesses below high severity are due, and trials that can only add to a weakness.
             In a flow's first round, worse ones may still come.
     """
     return (
-        _unconfirmed_weaknesses(leads, includes_minor=includes_minor)
-        or _unexplained_suspicion(leads)
-        or next(trials_to_run_alone(leads, includes_minor=includes_minor), None)
+        _unconfirmed_weaknesses(entries, includes_minor=includes_minor)
+        or _unexplained_suspicion(entries)
+        or next(trials_to_run_alone(entries, includes_minor=includes_minor), None)
     )
 
 
-def trials_to_run_alone(leads: Sequence[Lead], *, includes_minor: bool = True) -> Iterator[PossibleCause]:
+def trials_to_run_alone(entries: Sequence[FollowUpEntry], *, includes_minor: bool = True) -> Iterator[PossibleCause]:
     """Yield the trials that are suspected of leaving something behind, and have not run alone since, in order."""
-    damage = _unexplained_damage(leads)
-    runs = [lead for lead in leads if isinstance(lead, RanAlone)]
+    damage = _unexplained_damage(entries)
+    runs = [entry for entry in entries if isinstance(entry, RanAlone)]
     have_run_alone = {run.trial.key for run in runs}
-    for lead in reversed(leads):
-        for trial in _trials_in_doubt(lead, includes_minor=includes_minor):
+    for entry in reversed(entries):
+        for trial in _trials_in_doubt(entry, includes_minor=includes_minor):
             if trial.key not in have_run_alone:
                 yield PossibleCause(trial, damage)
     if damage is not None:
@@ -85,66 +94,66 @@ def trials_to_run_alone(leads: Sequence[Lead], *, includes_minor: bool = True) -
                 yield PossibleCause(trial, damage)
 
 
-def possible_causes(disturbance: Disturbance) -> Sequence[AnyTrial]:
-    """Return the trials that may have caused a disturbance, the most likely first."""
-    trials = disturbance.trials
-    match disturbance.kind:
-        case DisturbanceKind.TEMPORARY:
+def possible_causes(malfunction: Malfunction) -> Sequence[AnyTrial]:
+    """Return the trials that may have caused a malfunction, the most likely first."""
+    trials = malfunction.trials
+    match malfunction.kind:
+        case MalfunctionKind.TEMPORARY:
             return trials[-_RECENT_TRIALS:][::-1]
-        case DisturbanceKind.LASTING:
+        case MalfunctionKind.LASTING:
             return trials[-_MAX_TRIALS_BEFORE_DAMAGE:][::-1]
-        case DisturbanceKind.STOPPED_BACKGROUND_CALL:  # The call would have come during the later ones.
+        case MalfunctionKind.STOPPED_BACKGROUND_CALL:  # The call would have come during the later ones.
             return trials[:_MAX_TRIALS_BEFORE_STOP]
 
 
-def _unconfirmed_weaknesses(leads: Sequence[Lead], *, includes_minor: bool) -> UnconfirmedWeaknesses | None:
-    examined = {id(lead.entry) for lead in leads if isinstance(lead, Examined)}
-    sightings = [lead for lead in leads if isinstance(lead, Seen) and id(lead) not in examined]
+def _unconfirmed_weaknesses(entries: Sequence[FollowUpEntry], *, includes_minor: bool) -> UnconfirmedWeaknesses | None:
+    examined = {id(entry.subject) for entry in entries if isinstance(entry, Examined)}
+    occurrences = [entry for entry in entries if isinstance(entry, Seen) and id(entry) not in examined]
     if not includes_minor:
-        sightings = [sighting for sighting in sightings if not _is_minor(sighting)]
-    if not sightings:
+        occurrences = [occurrence for occurrence in occurrences if not _is_minor(occurrence)]
+    if not occurrences:
         return None
     # Damage comes first, because it cannot be reproduced after the restart that any other confirmation would need.
-    sightings.sort(key=lambda sighting: (not sighting.history.has_damage, sighting.rank))
-    history = sightings[0].history
-    return UnconfirmedWeaknesses(tuple(sighting for sighting in sightings if sighting.history is history))
+    occurrences.sort(key=lambda occurrence: (not occurrence.history.has_damage, occurrence.rank))
+    history = occurrences[0].history
+    return UnconfirmedWeaknesses(tuple(occurrence for occurrence in occurrences if occurrence.history is history))
 
 
-def _is_minor(sighting: Seen) -> bool:
-    return sighting.weakness.severity is not Severity.HIGH and not sighting.check.judges_aftermath
+def _is_minor(occurrence: Seen) -> bool:
+    return occurrence.weakness.severity is not Severity.HIGH and not occurrence.check.judges_recovery
 
 
-def _unexplained_suspicion(leads: Sequence[Lead]) -> UnexplainedSuspicion | None:
+def _unexplained_suspicion(entries: Sequence[FollowUpEntry]) -> UnexplainedSuspicion | None:
     """Return a suspicion that has had no control, unless a control has failed to explain the same in its request."""
     examined = set()
     unexplained = set()
-    for lead in leads:
-        if isinstance(lead, Examined) and isinstance(lead.entry, Suspected):
-            examined.add(id(lead.entry))
-            unexplained.add((lead.entry.reason.code, lead.entry.trial.site.request))
-        elif isinstance(lead, Cleared):
-            unexplained.discard((lead.name, lead.trial.site.request))
-    for lead in leads:
-        if not isinstance(lead, Suspected) or lead.history is None or id(lead) in examined:
+    for entry in entries:
+        if isinstance(entry, Examined) and isinstance(entry.subject, Suspected):
+            examined.add(id(entry.subject))
+            unexplained.add((entry.subject.reason.code, entry.subject.trial.site.request))
+        elif isinstance(entry, Cleared):
+            unexplained.discard((entry.name, entry.trial.site.request))
+    for entry in entries:
+        if not isinstance(entry, Suspected) or entry.history is None or id(entry) in examined:
             continue
-        if (lead.reason.code, lead.trial.site.request) not in unexplained:
-            return UnexplainedSuspicion(lead)
+        if (entry.reason.code, entry.trial.site.request) not in unexplained:
+            return UnexplainedSuspicion(entry)
     return None
 
 
-def _trials_in_doubt(lead: Lead, *, includes_minor: bool) -> Sequence[AnyTrial]:
-    if isinstance(lead, NeedsOwnRun) and (includes_minor or not lead.is_minor):
-        return [lead.trial]
-    if isinstance(lead, Disturbance) and lead.kind is DisturbanceKind.TEMPORARY:
-        return possible_causes(lead)
+def _trials_in_doubt(entry: FollowUpEntry, *, includes_minor: bool) -> Sequence[AnyTrial]:
+    if isinstance(entry, NeedsOwnRun) and (includes_minor or not entry.is_minor):
+        return [entry.trial]
+    if isinstance(entry, Malfunction) and entry.kind is MalfunctionKind.TEMPORARY:
+        return possible_causes(entry)
     return ()
 
 
-def _unexplained_damage(leads: Sequence[Lead]) -> Disturbance | None:
-    """Return the latest lasting disturbance, unless a finding about damage has followed it."""
-    for lead in reversed(leads):
-        if isinstance(lead, Confirmed) and lead.explains_damage:
+def _unexplained_damage(entries: Sequence[FollowUpEntry]) -> Malfunction | None:
+    """Return the latest lasting malfunction, unless a finding about damage has followed it."""
+    for entry in reversed(entries):
+        if isinstance(entry, Confirmed) and entry.explains_damage:
             return None
-        if isinstance(lead, Disturbance) and lead.kind is not DisturbanceKind.TEMPORARY:
-            return lead
+        if isinstance(entry, Malfunction) and entry.kind is not MalfunctionKind.TEMPORARY:
+            return entry
     return None

@@ -1,11 +1,11 @@
 """The log of a scan's trials, which only grows, and the conclusions that follow from it.
 
 The engine appends what each check has made of each run, and changes nothing afterward. No judgment is withdrawn: a
-check of the aftermath passes a trial only once its request has worked again. A later run may decide a trial that an
+check of the recovery passes a trial only once its request has worked again. A later run may decide a trial that an
 earlier one has left undecided, but it never takes back a weakness or a suspicion. Only a `Cleared` entry does, and that
 names its evidence. Hypothesis treats a failure that does not recur in the same way: as flaky, not as a pass.
 
-The log also has the *leads* from which `suspects` chooses what must run again.
+The log also has the *follow-up entries*, from which `suspects` chooses what must run again.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from typing import assert_never
 from raftchaos.scan.checks.framework.check import BaseCheck, Weakness
 from raftchaos.scan.model.accepted_entries import FindingScope
 from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, GapKind, NotTested, Site
-from raftchaos.scan.procedures.events import Disturbance
+from raftchaos.scan.procedures.events import Malfunction
 from raftchaos.scan.results.scan_result import harm_rank
 
 
@@ -53,7 +53,7 @@ class Suspected(_Entry):
 
 
 @dataclass(frozen=True)
-class Sighting(_Entry):
+class Occurrence(_Entry):
     """A weakness that a check has seen in a trial."""
 
     weakness: Weakness
@@ -70,7 +70,7 @@ class Sighting(_Entry):
 
 
 @dataclass(frozen=True)
-class Seen(Sighting):
+class Seen(Occurrence):
     """A run of the trial has shown a weakness that is not confirmed yet."""
 
     history: AnyHistory = field(compare=False)
@@ -79,7 +79,7 @@ class Seen(Sighting):
 
 
 @dataclass(frozen=True)
-class Confirmed(Sighting):
+class Confirmed(Occurrence):
     """The trial has a finding."""
 
     explains_damage: bool = False
@@ -128,7 +128,7 @@ class NeedsOwnRun:
 class Examined:
     """The runs that are to confirm or to explain what a check has seen have begun."""
 
-    entry: Seen | Suspected
+    subject: Seen | Suspected
 
 
 @dataclass(frozen=True)
@@ -137,10 +137,10 @@ class RanAlone:
 
     trial: AnyTrial
     subject: Hashable = None
-    """The subject of the disturbance that was looked for afterward, if there was one."""
+    """The subject of the malfunction that was looked for afterward, if there was one."""
 
 
-Lead = Suspected | Seen | Confirmed | Cleared | Disturbance | NeedsOwnRun | Examined | RanAlone
+FollowUpEntry = Suspected | Seen | Confirmed | Cleared | Malfunction | NeedsOwnRun | Examined | RanAlone
 """An entry that calls for a further run, or that makes one needless."""
 
 
@@ -149,8 +149,8 @@ class TrialLog:
 
     def __init__(self) -> None:
         self._entries: list[Entry] = []
-        self.leads: list[Lead] = []
-        """The leads, in order. Their number grows with the problems of the target, and not with its trials."""
+        self.follow_up_entries: list[FollowUpEntry] = []
+        """The entries that decide what runs again, in order. Their number grows with the problems, not the trials."""
         # The engine asks about weaknesses for every trial, so these are indexes.
         self._confirmed: defaultdict[str, list[Confirmed]] = defaultdict(list)
         self._scopes: defaultdict[tuple[str, str], set[FindingScope]] = defaultdict(set)
@@ -158,35 +158,35 @@ class TrialLog:
         self._weak_trials: set[bytes] = set()
         self._seen: set[tuple[bytes, str]] = set()
 
-    def append(self, entry: Entry | Lead) -> None:
+    def append(self, entry: Entry | FollowUpEntry) -> None:
         """Add an entry. Nothing else changes the log."""
         if isinstance(entry, Entry):
             self._entries.append(entry)
-        if isinstance(entry, Lead):
-            self.leads.append(entry)
+        if isinstance(entry, FollowUpEntry):
+            self.follow_up_entries.append(entry)
         if isinstance(entry, Confirmed):
             self._confirmed[entry.fingerprint].append(entry)
             self._scopes[entry.check.name, entry.trial.site.dependency].add(entry.scope)
         if isinstance(entry, Suspected):
             self._seen.add((entry.trial.key, entry.reason.code))
-        if isinstance(entry, Sighting):
+        if isinstance(entry, Occurrence):
             self._weak_trials.add(entry.trial.key)
             self._seen.add((entry.trial.key, entry.fingerprint))
 
     def __iter__(self) -> Iterator[Entry]:
         return iter(self._entries)
 
-    def is_known(self, sighting: Sighting) -> bool:
-        """Return whether a confirmed weakness stands for a sighting."""
-        return includes(self._confirmed.get(sighting.fingerprint, ()), sighting)
+    def is_known(self, occurrence: Occurrence) -> bool:
+        """Return whether a confirmed weakness stands for an occurrence."""
+        return includes(self._confirmed.get(occurrence.fingerprint, ()), occurrence)
 
     def takes_precedence(self, entry: Confirmed) -> bool:
         """Return whether a finding would show the trial of a further entry, and none of those so far."""
         return all(entry.precedence < other.precedence for other in self._confirmed.get(entry.fingerprint, ()))
 
-    def has_seen(self, sighting: Sighting) -> bool:
+    def has_seen(self, occurrence: Occurrence) -> bool:
         """Return whether the same trial has shown a weakness with the same fingerprint before."""
-        return (sighting.trial.key, sighting.fingerprint) in self._seen
+        return (occurrence.trial.key, occurrence.fingerprint) in self._seen
 
     def has_any_weakness(self, trial: AnyTrial) -> bool:
         """Return whether any check has seen a weakness in a trial."""
@@ -206,11 +206,11 @@ class TrialLog:
         return any(scope.includes(site.request) for scope in self._scopes.get((check, site.dependency), ()))
 
 
-def includes(confirmed: Iterable[Confirmed], sighting: Sighting) -> bool:
-    """Return whether a confirmed weakness has a sighting's fingerprint, is as bad, and stands for its request."""
-    name = sighting.fingerprint
-    similar = (entry for entry in confirmed if entry.fingerprint == name and entry.rank <= sighting.rank)
-    return any(entry.scope.includes(sighting.trial.site.request) for entry in similar)
+def includes(confirmed: Iterable[Confirmed], occurrence: Occurrence) -> bool:
+    """Return whether a confirmed weakness has an occurrence's fingerprint, is as bad, and stands for its request."""
+    name = occurrence.fingerprint
+    similar = (entry for entry in confirmed if entry.fingerprint == name and entry.rank <= occurrence.rank)
+    return any(entry.scope.includes(occurrence.trial.site.request) for entry in similar)
 
 
 @dataclass
@@ -237,7 +237,7 @@ def conclude(entries: Iterable[Entry], open_suspects: Container[bytes] = ()) -> 
     """Return what follows from the entries of a log.
 
     Args:
-        open_suspects: The keys of the trials that should have run alone, for which no check of the aftermath can pass.
+        open_suspects: The keys of the trials that should have run alone, for which no check of the recovery can pass.
     """
     conclusions: dict[tuple[str, bytes], Conclusion] = {}
     for entry in entries:
@@ -247,7 +247,7 @@ def conclude(entries: Iterable[Entry], open_suspects: Container[bytes] = ()) -> 
         _apply(entry, conclusions[key])
     for conclusion in conclusions.values():
         has_passed = conclusion.latest is not None and conclusion.latest.reason is None
-        if has_passed and conclusion.check.judges_aftermath and conclusion.trial.key in open_suspects:
+        if has_passed and conclusion.check.judges_recovery and conclusion.trial.key in open_suspects:
             conclusion.latest = None
     _drop_explained(list(conclusions.values()))
     return conclusions
@@ -286,18 +286,18 @@ def _drop_explained(conclusions: list[Conclusion]) -> None:
             examined[conclusion.check.name].add((site.request, site.dependency))
     for conclusion in conclusions:
         site = conclusion.trial.site
-        for name, sighting in list(conclusion.unconfirmed.items()):
-            if includes(confirmed, sighting) or _is_damage_of_other_trial(sighting, confirmed):
+        for name, occurrence in list(conclusion.unconfirmed.items()):
+            if includes(confirmed, occurrence) or _is_damage_of_other_trial(occurrence, confirmed):
                 del conclusion.unconfirmed[name]
         for code, reason in list(conclusion.suspicions.items()):
             if (site.request, site.dependency) in examined[reason.symptom_of]:
                 del conclusion.suspicions[code]
 
 
-def _is_damage_of_other_trial(sighting: Seen, confirmed: Iterable[Confirmed]) -> bool:
+def _is_damage_of_other_trial(occurrence: Seen, confirmed: Iterable[Confirmed]) -> bool:
     """Return whether damage was charged to a trial only because that ran last, and another has reproduced it."""
-    kind = (sighting.check.name, sighting.weakness.cause)
-    return sighting.is_noticed_later and any((entry.check.name, entry.weakness.cause) == kind for entry in confirmed)
+    kind = (occurrence.check.name, occurrence.weakness.cause)
+    return occurrence.is_noticed_later and any((entry.check.name, entry.weakness.cause) == kind for entry in confirmed)
 
 
 def is_suspicion(judgment: object) -> bool:

@@ -1,7 +1,7 @@
 """The events of a trial, as data for checks to judge. Nothing here performs I/O.
 
 - `requests` has the history of a request, `jobs` that of a worker's trial, and `deployments` those of starts and stops.
-- `aftermath` has the ways in which a service still differs from a normal run afterwards.
+- `deviations` has the ways in which a service still differs from a normal run afterwards.
 - `writes` derives from the calls of a history which writes took effect.
 - `classifier` tells the writes of data from those of logs and the like, and `sequences` finds counters with gaps.
 - `effects` compares them with those of a normal run, and `later_work` counts those that follow a response.

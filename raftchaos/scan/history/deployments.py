@@ -6,7 +6,7 @@ from enum import StrEnum
 from http import HTTPStatus
 
 from raftchaos.common.records.record import Finite, Integer, Record, Text, pack
-from raftchaos.scan.history.aftermath import Deviations, Verification
+from raftchaos.scan.history.deviations import Deviations, Verification
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.outcomes import Outcome

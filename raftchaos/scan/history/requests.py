@@ -8,7 +8,7 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.history.aftermath import CallOrigin, Deviations, RepeatedFailures, Verification, WrongResponse
+from raftchaos.scan.history.deviations import CallOrigin, Deviations, RepeatedFailures, Verification, WrongResponse
 from raftchaos.scan.history.later_state import LaterState
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.content import Content

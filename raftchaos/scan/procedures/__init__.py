@@ -6,8 +6,8 @@ For the trials of requests, from the outside in:
 - `confirmation` runs the control and the repetition of a suspect.
 - `runner` runs a single trial by its `procedure`. The procedures are in `kinds`, and `repetition` serves several.
 - `health_check` looks for damage between batches, and `background_watch` for pollers that have stopped.
-- `health` waits for the service to recover, and restarts it. `aftermath` compares it with a normal run.
-- `breakdowns` decides whether a finding explains why the service was down.
+- `health` waits for the service to recover, and restarts it. `recovery_watch` compares it with a normal run.
+- `known_damage` decides whether a finding explains why the service was down.
 - `state_watch` reads the data of a paused flow before and after a fault that follows a response.
 - `service` holds what all of them need, and `in_flight` keeps track of their sends.
 - `learn` sends each `request` without faults, and `background_learning` watches the idle service.

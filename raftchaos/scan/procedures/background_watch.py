@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftchaos.scan.history.aftermath import Deviations
+from raftchaos.scan.history.deviations import Deviations
 from raftchaos.scan.model.profiles import CallKey
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import faults
-from raftchaos.scan.procedures.aftermath import background_keys
-from raftchaos.scan.procedures.events import Disturbance, DisturbanceKind
+from raftchaos.scan.procedures.events import Malfunction, MalfunctionKind
+from raftchaos.scan.procedures.recovery_watch import background_keys
 from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.proxies.tracer import now
 
@@ -24,7 +24,7 @@ class BackgroundWatch:
 
     def __init__(self, service: ScannedService) -> None:
         self._health = service.health
-        self._aftermath = service.health.aftermath
+        self._recovery_watch = service.health.recovery_watch
         self._tracer = service.tracer
         self._knowledge = service.knowledge
         self.unexplained_stops: set[CallKey] = set()
@@ -40,7 +40,7 @@ class BackgroundWatch:
         """Take trials into account that have just run, and whose faults have affected anything."""
         self._noted_at = now()
         new_trials = [trial for trial in trials if trial.faults]
-        calls = [call for call in self._aftermath.usual_background_calls() if call.key not in self._stopped_calls]
+        calls = [call for call in self._recovery_watch.usual_background_calls() if call.key not in self._stopped_calls]
         absent = self._tracer.background.absent(calls, self._tracer.calls_since(0.0)) if calls else []
         trials_since_call = {}
         for call in calls:
@@ -57,20 +57,22 @@ class BackgroundWatch:
 
     def undecided_calls(self) -> set[CallKey]:
         """Return the calls that have stopped once, or that have not been seen since a trial that may stop them."""
-        usual = self._aftermath.usual_background_calls()
+        usual = self._recovery_watch.usual_background_calls()
         awaited = [call for call in usual if self._trials_since_call.get(call.key)]
         absent = self._tracer.background.absent(awaited, self._tracer.calls_since(self._noted_at))
         return {call.key for call in usual if call in absent or call.key in self._stopped_calls}
 
-    async def find_stop(self) -> Disturbance | None:
-        """Wait for the calls that a trial may have stopped, and return a disturbance if only a restart brings one back.
+    async def find_stop(self) -> Malfunction | None:
+        """Wait for the calls that a trial may have stopped, and return a malfunction if only a restart brings one back.
 
         Its subject is the `Deviations` with the missing calls.
         """
         self._noted_at = now()
         trials_since_call = self._trials_since_call
-        calls = [call for call in self._aftermath.usual_background_calls() if trials_since_call.get(call.key)]
-        deviations = await self._aftermath.compare_background_calls(calls, self._knowledge.settings.recovery_seconds)
+        calls = [call for call in self._recovery_watch.usual_background_calls() if trials_since_call.get(call.key)]
+        deviations = await self._recovery_watch.compare_background_calls(
+            calls, self._knowledge.settings.recovery_seconds
+        )
         self._trials_since_call = {}  # The scan may run out of time during the wait.
         if not deviations or self._health.exit_code() is not None:
             return None
@@ -82,7 +84,7 @@ class BackgroundWatch:
         trials = self._untried_idle_outages(deviations)
         for key in background_keys(deviations):
             trials += [trial for trial in trials_since_call[key] if trial not in trials]
-        return Disturbance(DisturbanceKind.STOPPED_BACKGROUND_CALL, tuple(trials), subject=deviations)
+        return Malfunction(MalfunctionKind.STOPPED_BACKGROUND_CALL, tuple(trials), subject=deviations)
 
     def _untried_idle_outages(self, deviations: Deviations) -> list[Trial]:
         """Return the outages that are certain to meet the calls. That of a request meets a poller only by chance."""

@@ -50,7 +50,7 @@ class BatchRunner:
         self._knowledge = service.knowledge
         self._shared_run = SharedRun(service, runner, health_check)
         self._was_last_trial_alone = False
-        self._earlier_disturbance_count = 0
+        self._earlier_malfunction_count = 0
 
     async def run(self, batch: Sequence[Trial], *, may_reuse: bool) -> list[History]:
         """Run the trials of a batch until something is unusual or more urgent, and return the new histories.
@@ -67,7 +67,7 @@ class BatchRunner:
         queues = _queues_of(batch)
         histories: list[History] = []
         is_first = True
-        self._earlier_disturbance_count = self._health_check.disturbance_count
+        self._earlier_malfunction_count = self._health_check.malfunction_count
         try:
             while (trial := await self._next_trial(queues, may_reuse=may_reuse)) is not None:
                 trials = list(filter(self._service.listener.needs_run, batch)) if overlaps else [trial]
@@ -91,7 +91,7 @@ class BatchRunner:
     @property
     def _is_disturbed(self) -> bool:
         """Whether anything was unusual since the batch began. Its suspects must then run before any further trial."""
-        return self._health_check.disturbance_count > self._earlier_disturbance_count
+        return self._health_check.malfunction_count > self._earlier_malfunction_count
 
     async def _without_unsteady_requests(self, batch: Sequence[Trial]) -> list[Trial]:
         """Return the trials that can share a run, and have each of the others run alone."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import NamedTuple
 
-from raftchaos.scan.history.aftermath import Deviations
+from raftchaos.scan.history.deviations import Deviations
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.profiles import RequestProfile
@@ -32,7 +32,7 @@ def has_stopped_work(history: History) -> bool:
 
 
 def _has_needed_restart_for_work(history: History) -> bool:
-    """Return whether a restart has brought such work back. Only the checks of the aftermath judge that history."""
+    """Return whether a restart has brought such work back. Only the checks of the recovery judge that history."""
     return has_stopped_work(history) and bool(history.recovery.deviations.is_cured_by_restart)
 
 

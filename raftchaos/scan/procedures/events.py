@@ -26,7 +26,7 @@ class Ran:
 
     history: AnyHistory
     awaits_recovery: bool = False
-    """Whether its request has not been sent since. Until `Recovered`, no check of the aftermath can pass the trial."""
+    """Whether its request has not been sent since. Until `Recovered`, no check of the recovery can pass the trial."""
     is_reused: bool = False
     """Whether nothing was sent, because an earlier trial was the same experiment."""
 
@@ -49,7 +49,7 @@ class Recovered:
 class NoticedLater:
     """Something has come to light after a trial: damage, or for a worker, further jobs that are done.
 
-    The history is that of the trial, with the new facts in it. Only the checks of the aftermath judge it.
+    The history is that of the trial, with the new facts in it. Only the checks of the recovery judge it.
     """
 
     history: AnyHistory
@@ -57,7 +57,7 @@ class NoticedLater:
     """False if the target stays down, so that no control and no repetition is possible."""
 
 
-class DisturbanceKind(Enum):
+class MalfunctionKind(Enum):
     """The ways in which a target can behave differently although no fault is active."""
 
     TEMPORARY = auto()
@@ -69,10 +69,10 @@ class DisturbanceKind(Enum):
 
 
 @dataclass(frozen=True)
-class Disturbance:
+class Malfunction:
     """The target has not behaved as in a normal run, and any of several trials may be the cause."""
 
-    kind: DisturbanceKind
+    kind: MalfunctionKind
     trials: tuple[AnyTrial, ...]
     """The trials that have run since the subject was last seen to be normal, in order."""
     subject: Hashable
@@ -95,7 +95,7 @@ class FollowUp:
     """The trial that has suggested it."""
 
 
-BatchEvent = Started | Ran | Discarded | Recovered | NoticedLater | Disturbance | Interfered | FollowUp
+BatchEvent = Started | Ran | Discarded | Recovered | NoticedLater | Malfunction | Interfered | FollowUp
 
 
 class BatchListener(Protocol):

@@ -22,7 +22,7 @@ from msgspec import structs
 
 from raftchaos.common.system.clock import Backoff
 from raftchaos.proxy.results.calls import CONNECT_CALL, Call, CallKind, CallOutcome
-from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall, WrongResponse
+from raftchaos.scan.history.deviations import CallOrigin, Deviations, MissingCall, WrongResponse
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.history.writes import resource_of
@@ -36,9 +36,9 @@ from raftchaos.scan.model.settings import CIRCUIT_BREAKER_FACTOR
 from raftchaos.scan.model.transactions import may_write
 from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.procedures.aftermath import Aftermath, background_keys, requests_without_later_work
-from raftchaos.scan.procedures.breakdowns import Breakdown, FailingRequest
 from raftchaos.scan.procedures.in_flight import send_once
+from raftchaos.scan.procedures.known_damage import FailingRequest, ServiceFailure
+from raftchaos.scan.procedures.recovery_watch import RecoveryWatch, background_keys, requests_without_later_work
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.proxies.tracer import Tracer, now
 from raftchaos.scan.results.progress import ScanEvent, ServiceRestarting
@@ -77,7 +77,7 @@ class Health:
         self._tracer = tracer
         self._knowledge = knowledge
         self._on_event = on_event
-        self._disturbances: dict[str, set[str]] = {}
+        self._faulted_dependencies: dict[str, set[str]] = {}
         """For each request that has not succeeded since the last fault, the dependencies that have had faults."""
         self._latest_dependencies: set[str] = set()
         """The dependencies that have had the latest fault."""
@@ -92,7 +92,7 @@ class Health:
         """The requests whose later work has stopped, and that no restart can help."""
         self.stopped_work = Deviations()
         """The later work for which a restart is due. That waits until the damage to other requests is known."""
-        self.aftermath = Aftermath(requests, tracer, knowledge, self.exit_code)
+        self.recovery_watch = RecoveryWatch(requests, tracer, knowledge, self.exit_code)
         self._restarted_work = Deviations()
         self.needed_restarts: list[NeededRestart] = []
         self._workers_ready_at = 0.0
@@ -103,7 +103,7 @@ class Health:
         self.restart_count = 0
         self._last_request = ""
         self._last_recovery = Recovery()
-        self.breakdowns: set[Breakdown] = set()
+        self.service_failures: set[ServiceFailure] = set()
         """The exits of the service, and the times at which a request has kept failing."""
         self.failing_request: FailingRequest | None = None
         self.has_stored_damage = False
@@ -124,12 +124,12 @@ class Health:
         self._latest_dependencies = set(trial.dependencies)
         self._dependencies_since_start.update(trial.dependencies)
         for profile in self._knowledge.working_profiles:
-            self._disturbances.setdefault(profile.name, set()).update(trial.dependencies)
+            self._faulted_dependencies.setdefault(profile.name, set()).update(trial.dependencies)
 
     def note_success(self, name: str) -> bool:
         """Record that a request needs no proof of its recovery, and return whether it has needed one until now."""
         self._working_since_learning.add(name)
-        return self._disturbances.pop(name, None) is not None
+        return self._faulted_dependencies.pop(name, None) is not None
 
     def note_learned(self, names: Iterable[str]) -> None:
         """Record that some requests have just been learned. What they have stored may break the earlier ones."""
@@ -141,7 +141,7 @@ class Health:
 
     def require_proof(self, name: str, dependency: str) -> None:
         """Record that a request must be seen to work, and to call a dependency, before its next trial."""
-        self._disturbances.setdefault(name, set()).add(dependency)
+        self._faulted_dependencies.setdefault(name, set()).add(dependency)
 
     @property
     def has_overdue_work(self) -> bool:
@@ -154,7 +154,7 @@ class Health:
         names = sorted(filter(self.has_later_work, overdue))
         overdue.clear()
         for name in names:
-            self._disturbances.setdefault(name, set())
+            self._faulted_dependencies.setdefault(name, set())
         return names
 
     def has_later_work(self, name: str) -> bool:
@@ -178,7 +178,7 @@ class Health:
     async def find_damage(self, names: Iterable[str]) -> tuple[str, Recovery] | None:
         """Return the first of these requests that the faults of other requests have left broken, if any."""
         for name in names:
-            if not self.is_broken and (name in self._disturbances or self.exit_code() is not None):
+            if not self.is_broken and (name in self._faulted_dependencies or self.exit_code() is not None):
                 recovery = await self._probe(name, self._recovery_seconds(name), 1)
                 if not recovery.is_complete:
                     return name, recovery
@@ -208,7 +208,7 @@ class Health:
 
     async def await_work(self, earlier: Deviations, seconds: float) -> Deviations:
         """Wait for the work that was missing earlier, and return what still is. If nothing is, no restart is due."""
-        deviations = await self.aftermath.compare_work_again(earlier, seconds)
+        deviations = await self.recovery_watch.compare_work_again(earlier, seconds)
         if not deviations:
             self.stopped_work = Deviations()
             self._without_later_work.difference_update(requests_without_later_work(earlier))
@@ -221,13 +221,15 @@ class Health:
             The deviations with only those calls, marked as cured. If there are none, all calls remain.
         """
         if not self._may_restart:
-            self.aftermath.finished_calls.update(background_keys(deviations))
+            self.recovery_watch.finished_calls.update(background_keys(deviations))
             return deviations
         reason = NeededRestart(deviations=deviations)
         names = requests_without_later_work(deviations)
-        await self._restart_because(reason, names or [profile.name for profile in self.aftermath.simple_requests()])
+        await self._restart_because(
+            reason, names or [profile.name for profile in self.recovery_watch.simple_requests()]
+        )
         lasting = await self.await_work(deviations, self.work_seconds)
-        self.aftermath.finished_calls.update(background_keys(lasting))
+        self.recovery_watch.finished_calls.update(background_keys(lasting))
         if cured := tuple(call for call in deviations.missing_calls if call not in lasting.missing_calls):
             return structs.replace(deviations, missing_calls=cured, is_cured_by_restart=True)
         if not names and not deviations.wrong_responses:  # The calls had come to their own end, as a migration does.
@@ -287,7 +289,7 @@ class Health:
         """Restart the service, and send it no request."""
         assert self._service is not None, "the scan has started the service"
         started_at = now()
-        self.aftermath.note_start()
+        self.recovery_watch.note_start()
         await self._service.restart()
         self._workers_ready_at = now() + _WORKER_START_FACTOR * (now() - started_at)
         self.is_broken = False
@@ -296,7 +298,7 @@ class Health:
         self._bypassed.clear()
         self._dependencies_since_start.clear()
         self.restart_count += 1
-        self._disturbances = {profile.name: set() for profile in self._knowledge.working_profiles}
+        self._faulted_dependencies = {profile.name: set() for profile in self._knowledge.working_profiles}
 
     async def wait_for_start(self, names: Iterable[str]) -> None:
         """Wait until these requests work after a restart, or raise `ScanStopped`."""
@@ -332,7 +334,7 @@ class Health:
 
     def _recovery_seconds(self, name: str) -> float:
         seconds = self._knowledge.settings.recovery_seconds
-        disturbed = self._disturbances.get(name, set())
+        disturbed = self._faulted_dependencies.get(name, set())
         scopes = [scope for dependency in disturbed for scope in self.fatal_dependencies.get(dependency, ())]
         expects_damage = any(scope.includes(name) for scope in scopes)
         if self._service is not None and expects_damage:
@@ -344,7 +346,7 @@ class Health:
         recovery = await self._send_until_recovered(name, limit, good_responses)
         if recovery.is_complete and name not in self._changed_requests and not self.stopped_work:
             seconds = 0.0 if name in self._without_later_work else self.work_seconds
-            deviations = await self.aftermath.compare_later_work(name, seconds, self._last_sent_at)
+            deviations = await self.recovery_watch.compare_later_work(name, seconds, self._last_sent_at)
             self._tracer.expected_work.overdue.discard(name)
             if not deviations:
                 self._without_later_work.discard(name)
@@ -387,7 +389,7 @@ class Health:
                 streak = 0
                 failures += 1
                 last_failure = outcome
-                if disturbed := self._disturbances.get(name):
+                if disturbed := self._faulted_dependencies.get(name):
                     self.failing_request = FailingRequest(name, failures, frozenset(disturbed))
                 good_responses = _GOOD_RESPONSES_AFTER_FAILURE
             is_expensive = self._is_batch_job or (not profile.is_concurrent and not failures)
@@ -424,7 +426,7 @@ class Health:
 
     def _dependencies_to_call_again(self, profile: RequestProfile) -> set[str]:
         """Return the dependencies that have had a fault, and that a request must call to count as recovered."""
-        disturbed = self._disturbances.get(profile.name, set()).intersection(profile.dependencies)
+        disturbed = self._faulted_dependencies.get(profile.name, set()).intersection(profile.dependencies)
         dependencies = {dependency for dependency in disturbed if (profile.name, dependency) not in self._bypassed}
         called_in_time = {call.proxy for call in profile.calls_until_response}
         if self.stopped_work:  # The calls of that work cannot come before the restart.
@@ -437,7 +439,7 @@ class Health:
         self._last_request = name
         self._last_recovery = recovery
         if not (self._is_batch_job or recovery.is_rate_limited):
-            self._note_breakdown(name, recovery)
+            self._note_service_failure(name, recovery)
         if recovery.deviations.lacks(CallOrigin.REQUEST) and self._service is None:
             self._changed_requests.add(name)
         # Without a restart, a service that merely does without an optional dependency can still be scanned.
@@ -450,12 +452,12 @@ class Health:
         if not self.is_broken:
             self.note_success(name)
 
-    def _note_breakdown(self, name: str, recovery: Recovery) -> None:
+    def _note_service_failure(self, name: str, recovery: Recovery) -> None:
         has_exited = recovery.exit_code is not None
         if has_exited or not recovery.succeeds:
             # An exit may follow its cause after the request has worked again.
-            causes = self._dependencies_since_start if has_exited else self._disturbances.get(name, set())
-            self.breakdowns.add(Breakdown(has_exited, frozenset(causes | self._latest_dependencies)))
+            causes = self._dependencies_since_start if has_exited else self._faulted_dependencies.get(name, set())
+            self.service_failures.add(ServiceFailure(has_exited, frozenset(causes | self._latest_dependencies)))
 
     async def _send(self, profile: RequestProfile, timeout: float) -> Outcome:
         response = await send_once(self._tracer, self._requests[profile.name], timeout)

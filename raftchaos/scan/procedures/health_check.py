@@ -12,15 +12,15 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.scan.history.aftermath import Deviations
+from raftchaos.scan.history.deviations import Deviations
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.known_results import KnownResults
-from raftchaos.scan.procedures.aftermath import requests_without_later_work
 from raftchaos.scan.procedures.background_watch import BackgroundWatch
-from raftchaos.scan.procedures.events import Disturbance, DisturbanceKind, NoticedLater
+from raftchaos.scan.procedures.events import Malfunction, MalfunctionKind, NoticedLater
+from raftchaos.scan.procedures.recovery_watch import requests_without_later_work
 from raftchaos.scan.procedures.service import ScannedService
 
 LATE_EXIT_SECONDS: Final = 1.5
@@ -41,7 +41,7 @@ class HealthCheck:
         """Whether any trial may meet the background calls, and the service can be restarted if they stop."""
         self.latest_history: History | None = None
         """That of the latest trial whose faults have affected anything."""
-        self.disturbance_count = 0
+        self.malfunction_count = 0
         self._attempts: list[Trial] = []
         """The quick trials with faults, in order. Unlike the others, they are followed by no look at other requests."""
         self._attempts_before_success: dict[str, int] = {}
@@ -114,11 +114,11 @@ class HealthCheck:
 
     async def check_background_calls(self) -> None:
         """Wait for the subscriptions and the periodic calls that have not come since the latest trials."""
-        if not self._health.is_broken and (disturbance := await self.background.find_stop()) is not None:
-            await self._report(disturbance)
+        if not self._health.is_broken and (malfunction := await self.background.find_stop()) is not None:
+            await self._report(malfunction)
 
-    async def check_again(self, earlier: Disturbance) -> None:
-        """See whether the latest trial has brought a disturbance back."""
+    async def check_again(self, earlier: Malfunction) -> None:
+        """See whether the latest trial has brought a malfunction back."""
         if isinstance(earlier.subject, str):
             await self.check([earlier.subject])
             return
@@ -126,7 +126,7 @@ class HealthCheck:
         await self.check()
         if self.latest_history is not None and not self.latest_history.has_damage:
             seconds = self._knowledge.settings.recovery_seconds
-            if deviations := await self._health.aftermath.compare_work_again(earlier.subject, seconds):
+            if deviations := await self._health.recovery_watch.compare_work_again(earlier.subject, seconds):
                 await self._report_deviations(await self._health.try_restart(deviations))
 
     def _all_names(self) -> list[str]:
@@ -170,16 +170,16 @@ class HealthCheck:
         if self._health.fatal_dependencies:
             # After such a finding, the scan waits only briefly, so even an open circuit breaker looks like damage.
             trials = []
-        await self._report(Disturbance(DisturbanceKind.LASTING, tuple(trials), subject=name))
+        await self._report(Malfunction(MalfunctionKind.LASTING, tuple(trials), subject=name))
 
     async def report_deviation(self, name: str, among: Sequence[Trial] | None = None) -> None:
         """Report that a request has failed, or has left its path, after some trials. By default, those are all."""
         trials = self._attempts if among is None else [trial for trial in among if trial.faults]
-        await self._report(Disturbance(DisturbanceKind.TEMPORARY, tuple(trials), subject=name))
+        await self._report(Malfunction(MalfunctionKind.TEMPORARY, tuple(trials), subject=name))
 
-    async def _report(self, disturbance: Disturbance) -> None:
-        self.disturbance_count += 1
-        await self._service.listener.report(disturbance)
+    async def _report(self, malfunction: Malfunction) -> None:
+        self.malfunction_count += 1
+        await self._service.listener.report(malfunction)
 
     @contextlib.asynccontextmanager
     async def reporting_final_damage(self) -> AsyncIterator[None]:

@@ -9,7 +9,7 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.databases.reader import RowReader
-from raftchaos.scan.history.aftermath import Verification
+from raftchaos.scan.history.deviations import Verification
 from raftchaos.scan.model.cases import Gap, ScanStopped, Site
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome
 from raftchaos.scan.model.profiles import RequestProfile

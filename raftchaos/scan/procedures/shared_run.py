@@ -256,7 +256,7 @@ class SharedRun:
         if effects.may_have_stored:
             step.run.has_trial_data = True
             self._leftover = leftover
-        self._health.aftermath.limit_polling(step.name, history.sent_at, history.responded_at)
+        self._health.recovery_watch.limit_polling(step.name, history.sent_at, history.responded_at)
         content = self._knowledge.profiles[step.name].content
         kind = (leftover, outcome.status, *content.changed_in(outcome.content), *content.added_in(outcome.content))
         if outcome.is_good and kind not in self._flow_reactions:
@@ -373,7 +373,7 @@ class SharedRun:
             self._blocking_leftovers.add(leftover)
             await self._end_run(may_repeat=False)
             return
-        self._health.aftermath.limit_polling(name, sent_at, now())
+        self._health.recovery_watch.limit_polling(name, sent_at, now())
         await self._tracer.wait_for_later_work()
         if self._has_worked_in_full(name, outcome, sent_at):
             self._health.note_success(name)

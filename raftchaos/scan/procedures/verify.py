@@ -10,7 +10,7 @@ import aiohttp
 
 from raftchaos.common.network.http_client import describe_request_error, http_session
 from raftchaos.probes.jobs.commands import RunningCommand, user_command
-from raftchaos.scan.history.aftermath import ALREADY_BROKEN, Verification
+from raftchaos.scan.history.deviations import ALREADY_BROKEN, Verification
 from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.proxies.tracer import now

@@ -45,7 +45,7 @@ class Occasion(StrEnum):
     PRELIMINARY = "preliminary"
     """Its run has only prepared a trial, or did not count. It decides nothing, but may show a weakness."""
     NOTICED_LATER = "revision"
-    """The history also has what came to light after its trial. Only the checks of the aftermath judge it."""
+    """The history also has what came to light after its trial. Only the checks of the recovery judge it."""
     REPRODUCTION = "reproduction"
     """Its trial has run again after a successful control, in order to confirm a weakness."""
 

@@ -10,7 +10,7 @@ from typing import Any
 from raftchaos.capture.untouched import CAPTURE_FAILURES, LeftOutService, UntouchedDestination
 from raftchaos.common.records.record import Count, Finite, Integer, Record, Text, Texts
 from raftchaos.proxy.results.calls import CallKind
-from raftchaos.scan.history.aftermath import Deviations
+from raftchaos.scan.history.deviations import Deviations
 from raftchaos.scan.history.faulted_calls import CallPosition
 from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.history.serializability.anomalies import RowEvidence

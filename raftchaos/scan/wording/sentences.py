@@ -9,7 +9,7 @@ from typing import Final, assert_never
 
 from raftchaos.common.text import format_names
 from raftchaos.reports.text import format_duration, format_latency
-from raftchaos.scan.history.aftermath import CallOrigin, Deviations, WrongResponse
+from raftchaos.scan.history.deviations import CallOrigin, Deviations, WrongResponse
 from raftchaos.scan.model.cases import Site
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.roles import TableGuess

@@ -18,7 +18,7 @@ from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.model.accepted_entries import FindingScope
 from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, Site
 from raftchaos.scan.planning.pace import Cost
-from raftchaos.scan.procedures.events import BatchListener, Control, Disturbance
+from raftchaos.scan.procedures.events import BatchListener, Control, Malfunction
 from raftchaos.scan.proxies.tracer import Tracer
 from raftchaos.scan.results.finding_details import TimelineEvent
 from raftchaos.scan.results.scan_result import Dependency, ScanResult
@@ -170,11 +170,11 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
             UsageError, FaultRefused: The proxies cannot inject the faults of the trials that have just started.
         """
 
-    async def check_health(self, earlier: Disturbance | None = None, *, is_final: bool = False) -> None:
+    async def check_health(self, earlier: Malfunction | None = None, *, is_final: bool = False) -> None:
         """Look for the damage that the latest trials have not shown themselves. By default, they show all of it.
 
         Args:
-            earlier: The disturbance of which the latest trial is suspected.
+            earlier: The malfunction of which the latest trial is suspected.
             is_final: Whether no trial is left, so that the check should be thorough.
         """
 

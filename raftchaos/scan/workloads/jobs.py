@@ -41,7 +41,7 @@ from raftchaos.scan.planning.worker_trials import (
     plan_trials,
 )
 from raftchaos.scan.procedures.backlog import WorkerTrialRunner
-from raftchaos.scan.procedures.events import Disturbance, NoticedLater, Ran, Started
+from raftchaos.scan.procedures.events import Malfunction, NoticedLater, Ran, Started
 from raftchaos.scan.procedures.worker import JobsRefused, Worker, now
 from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.proxies.tracer import Tracer
@@ -201,7 +201,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
             self._reported_results[trial.key] = self._results()[-1]
             await self.listener.report(Ran(self._reported_results[trial.key]))
 
-    async def check_health(self, earlier: Disturbance | None = None, *, is_final: bool = False) -> None:
+    async def check_health(self, earlier: Malfunction | None = None, *, is_final: bool = False) -> None:
         if is_final:
             async with self._counting_jobs():
                 await self._count_after_last_trial()

@@ -10,9 +10,9 @@ from typing import Final
 
 from raftchaos.proxy.calls.writes import HIDDEN_NAME
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck, Judgment, Weakness
-from raftchaos.scan.history.aftermath import NO_INVARIANT
 from raftchaos.scan.history.classifier import Classifier, tables_written_by
 from raftchaos.scan.history.deployments import DeploymentHistory
+from raftchaos.scan.history.deviations import NO_INVARIANT
 from raftchaos.scan.history.faulted_calls import position_of_fault
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
@@ -55,7 +55,7 @@ def _judge_request(check: Check, history: History, knowledge: Knowledge) -> Judg
     if history.trial.only_for != check.name and not history.trial.faults and not check.judges_verification:
         return None
     may_judge_send = check.judges_all_trials and not history.trial.follows_response
-    may_judge = may_judge_send or (check.judges_aftermath and has_other_damage)
+    may_judge = may_judge_send or (check.judges_recovery and has_other_damage)
     if history.trial.only_for not in (None, check.name) and not may_judge:
         return None
     profile = knowledge.profiles[history.trial.request]
@@ -92,7 +92,7 @@ def _has_damage_for_other_checks(history: History) -> bool:
 def judge_deployment(check: DeploymentCheck, history: DeploymentHistory, knowledge: Knowledge) -> Judgment:
     """Return a check's judgment of an event of a deployment."""
     exemption: Exemption | None = why_not_applicable(check, history.trial.site, knowledge)
-    if exemption is None and not check.judges_aftermath:
+    if exemption is None and not check.judges_recovery:
         exemption = history.gap
     return exemption or check.judge(history, knowledge.settings)
 

@@ -72,7 +72,7 @@ class RequestEvidence(EvidenceSource[History]):
         return copies_timeline(replace(history, trace=trace), profiles, [read for read in reads if read is not None])
 
     def can_locate_between_trials(self, history: History) -> bool:
-        is_robust = not (self._health.is_broken or self._health.breakdowns)
+        is_robust = not (self._health.is_broken or self._health.service_failures)
         is_batch_job = self._knowledge.profiles[history.trial.request].is_batch_job
         return is_robust and not (self._knowledge.has_invariant or is_batch_job)
 

@@ -110,14 +110,16 @@ class RequestLearning:
         await service.finish_flows()
         if self._health_check.latest_history is None:
             return
-        simple_names = [profile.name for profile in health.aftermath.simple_requests()]
+        simple_names = [profile.name for profile in health.recovery_watch.simple_requests()]
         await self._health_check.check_before_restart([*self._latest_names, *simple_names])
         service.tracer.background.early_calls.clear()
         await health.restart()
         await health.wait_for_start(simple_names[:1])
         await service.finish_flows()
         # Workers may start later than the server, and the next flow must not be learned without them.
-        await health.aftermath.compare_background_calls(health.aftermath.usual_background_calls(), health.work_seconds)
+        await health.recovery_watch.compare_background_calls(
+            health.recovery_watch.usual_background_calls(), health.work_seconds
+        )
         self._health_check.forget_trials()
 
     async def _learn_from(self, source: RequestSource) -> None:

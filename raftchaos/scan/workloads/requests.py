@@ -20,11 +20,11 @@ from raftchaos.scan.planning.known_results import KnownResults
 from raftchaos.scan.planning.observations import Observation
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.procedures.batch import BatchRunner
-from raftchaos.scan.procedures.breakdowns import KnownDamage
 from raftchaos.scan.procedures.confirmation import ConfirmationRuns, has_stopped_work
-from raftchaos.scan.procedures.events import Control, Disturbance, FollowUp
+from raftchaos.scan.procedures.events import Control, FollowUp, Malfunction
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.health_check import HealthCheck
+from raftchaos.scan.procedures.known_damage import KnownDamage
 from raftchaos.scan.procedures.learn import WarmUp
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.runner import TrialRunner
@@ -161,7 +161,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
             if check.follow_up is not None and (trial := check.follow_up(history, profile, self._knowledge)):
                 await self.listener.report(FollowUp(trial, source=history.trial))
 
-    async def check_health(self, earlier: Disturbance | None = None, *, is_final: bool = False) -> None:
+    async def check_health(self, earlier: Malfunction | None = None, *, is_final: bool = False) -> None:
         dependency = self._disturbed_dependency
         self._disturbed_dependency = None
         async with self._health_check.reporting_final_damage():
@@ -197,9 +197,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
             self._runner.procedure_of(trial).note_finding(trial)
         if check.explains_restarts:
             self._health_check.background.note_finding(recovery.deviations)
-        if check.judges_aftermath and not check.judges_verification:
+        if check.judges_recovery and not check.judges_verification:
             self._known_damage.add(history)
-        if check.judges_aftermath and (not recovery.is_complete or has_stopped_work(history)):
+        if check.judges_recovery and (not recovery.is_complete or has_stopped_work(history)):
             self.planner.postpone_similar(trial)
             if recovery.exit_code is None and not recovery.is_complete:
                 self._health.fatal_dependencies.setdefault(trial.dependency, set()).add(scope)
@@ -218,14 +218,14 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def _has_unexplained_damage(self) -> bool:
         """Return whether the service has exited, stayed broken or lost a background call, and no finding says why."""
-        checks = [check for check in self.planner.judges if check.judges_aftermath]
+        checks = [check for check in self.planner.judges if check.judges_recovery]
         if self._health_check.background.unexplained_stops and any(check.plan_background for check in checks):
             return True
-        return bool(checks) and not all(map(self._known_damage.explains, self._health.breakdowns))
+        return bool(checks) and not all(map(self._known_damage.explains, self._health.service_failures))
 
     def _unfinished_recoveries(self) -> list[Suspicion]:
         """Return a suspicion if the scan has ended while a request was failing, and no finding says why."""
-        checks = [check for check in self.planner.judges if check.judges_aftermath]
+        checks = [check for check in self.planner.judges if check.judges_recovery]
         request = self._health.failing_request
         if request is None or not checks or self._known_damage.explains_failures(request):
             return []

@@ -15,7 +15,7 @@ from raftchaos.scan.checks.retry_storm import RapidRetries, RetryAfterIgnored
 from raftchaos.scan.checks.swallowed_error import EffectMissing, Loss
 from raftchaos.scan.checks.timeout import StillWaiting
 from raftchaos.scan.checks.wrong_status import MisleadingStatus
-from raftchaos.scan.history.aftermath import Deviations, WrongResponse
+from raftchaos.scan.history.deviations import Deviations, WrongResponse
 from raftchaos.scan.model.cases import Case, CaseStatus, Gap, Site, kind_of_gap
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.harms import Severity

@@ -17,11 +17,11 @@ FOLDER = REPOSITORY_ROOT / "tests/data/scan-recordings"
 SUFFIX = ".scan.xz"
 PLANTED_CHECKS = {
     "shops/python-weak": ("timeout", "recovery", "isolation"),
-    "aftermath/leaked_connection-weak": ("leak",),
-    "aftermath/listen-weak": ("background",),
-    "aftermath/receipt-weak": ("recovery",),
-    "aftermath/reindex-weak": ("recovery",),
-    "aftermath/redis_write-weak": ("failover",),
+    "lasting-damage/leaked_connection-weak": ("leak",),
+    "lasting-damage/listen-weak": ("background",),
+    "lasting-damage/receipt-weak": ("recovery",),
+    "lasting-damage/reindex-weak": ("recovery",),
+    "lasting-damage/redis_write-weak": ("failover",),
     "deployments/counter-gives-up-weak": ("startup",),
     "deployments/never-ends-weak": ("shutdown",),
     "samples/failed-lookup-weak": ("fail_open",),

@@ -119,8 +119,8 @@ def _judge(
     else:
         kind, judge, context = JobCheck, judge_worker, options.worker_settings
     for check in checks:
-        if isinstance(check, kind) and (check.judges_aftermath or occasion is not Occasion.NOTICED_LATER):
-            judgment = judge(check, history, context) if history.took_effect or check.judges_aftermath else None
+        if isinstance(check, kind) and (check.judges_recovery or occasion is not Occasion.NOTICED_LATER):
+            judgment = judge(check, history, context) if history.took_effect or check.judges_recovery else None
             yield TrialJudgment(check, history.trial, occasion, judgment or history.gap)
 
 

@@ -99,7 +99,7 @@ class BaseCheck:
     describe: Callable[[Finding, Dependency], Description]
     needs_reproduction: bool = True
     """Whether a weakness counts only after a control has gone well, and a repetition has shown it again."""
-    judges_aftermath: bool = False
+    judges_recovery: bool = False
     """Whether the check also judges trials whose faults missed their call, and damage that is noticed later."""
     explains_restarts: bool = False
     """Whether the check reports damage that only a restart ends."""
@@ -167,7 +167,7 @@ class JobCheck(BaseCheck):
 
     judge: Callable[[WorkerTrialResult, WorkerSettings], Judgment]
     needs_reproduction: bool = False
-    judges_aftermath: bool = True
+    judges_recovery: bool = True
     judges_latest_counts: bool = True
 
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from raftchaos.common.records.record import Text
 from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
-from raftchaos.scan.history.aftermath import CallOrigin, Deviations, WrongResponse
+from raftchaos.scan.history.deviations import CallOrigin, Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import GapKind, NotTested, Site

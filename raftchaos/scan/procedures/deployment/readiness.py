@@ -7,7 +7,7 @@ from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTria
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.planning import faults
-from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS
+from raftchaos.scan.procedures.recovery_watch import RESEND_PAUSE_SECONDS
 from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.proxies.tracer import now
 

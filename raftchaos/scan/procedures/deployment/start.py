@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from raftchaos.proxy.results.calls import CONNECT_CALL
 from raftchaos.scan.evidence.timeline import response_text
-from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall
 from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory
+from raftchaos.scan.history.deviations import CallOrigin, Deviations, MissingCall
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.model.cases import Gap
@@ -25,8 +25,8 @@ from raftchaos.scan.model.profiles import CallKey, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.planning.deployments import is_health_check
-from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS, background_keys
 from raftchaos.scan.procedures.in_flight import tear_down_flows
+from raftchaos.scan.procedures.recovery_watch import RESEND_PAUSE_SECONDS, background_keys
 from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.targets.base import ServiceTarget
@@ -44,7 +44,7 @@ class StartProcedure:
         self._target = target
         self._tracer = service.tracer
         self._knowledge = service.knowledge
-        self._aftermath = service.health.aftermath
+        self._recovery_watch = service.health.recovery_watch
         self._normal: dict[str, StableContent] = {}
         """The content of each reading request, without the values that a normal start has changed."""
         self._ceased_writes: set[CallKey] = set()
@@ -67,7 +67,7 @@ class StartProcedure:
         await self._tracer.inject([TrialFault("connection_refused", dependency, "connection_refused")])
         started_at = now()
         self._tracer.add_milestone(f"start without {dependency}", is_fault=True)
-        self._aftermath.note_start()
+        self._recovery_watch.note_start()
         await self._target.start()
         limit = _START_FACTOR * service.warm_up.seconds + self._knowledge.settings.recovery_seconds
         outage_limit = limit + grace_seconds if trial.criticality is Criticality.OPTIONAL else limit
@@ -77,7 +77,7 @@ class StartProcedure:
         history = StartHistory(trial=trial, came_up=came_up and self._is_running(), outage_seconds=now() - started_at)
         await self._tracer.revert_all()
         self._tracer.add_milestone(f"{dependency} is back")
-        return await self._add_aftermath(history, limit + grace_seconds)
+        return await self._add_deviations(history, limit + grace_seconds)
 
     def _is_running(self) -> bool:
         return self._target.exit_code() is None
@@ -117,7 +117,7 @@ class StartProcedure:
             await self._tracer.watch(RESEND_PAUSE_SECONDS)
         return False
 
-    async def _add_aftermath(self, history: StartHistory, seconds: float) -> StartHistory:
+    async def _add_deviations(self, history: StartHistory, seconds: float) -> StartHistory:
         reverted_at = now()
         profiles = self._knowledge.working_profiles
         is_listening = await self._wait_until_listening(reverted_at + seconds)
@@ -134,7 +134,9 @@ class StartProcedure:
             deviations = await self._compare_connection(history.trial.site.dependency, reverted_at, seconds)
         if not deviations and self._is_running():
             names = (profile.name for profile in profiles if self._service.health.has_later_work(profile.name))
-            deviations = await self._aftermath.compare_work(names, self._aftermath.usual_background_calls(), seconds)
+            deviations = await self._recovery_watch.compare_work(
+                names, self._recovery_watch.usual_background_calls(), seconds
+            )
         if not deviations:
             deviations = await self._compare_effects(profiles, reverted_at, seconds)
         if not self._is_running():  # A supervisor would now give it a normal start.
@@ -161,7 +163,7 @@ class StartProcedure:
         normal = {name: self._normal.get(name, StableContent()) for name in names if self._is_running()}
         for name in normal:
             await self._service.requests[name].prepare()
-        return await self._aftermath.compare_responses(normal, seconds)
+        return await self._recovery_watch.compare_responses(normal, seconds)
 
     async def _compare_connection(self, dependency: str, since: float, seconds: float) -> Deviations:
         """Send a request that always used a dependency until there is traffic. For HTTP, a cache may prevent that."""
@@ -219,7 +221,7 @@ class StartProcedure:
             lasting = await self._compare_effects(profiles, started_at, health.work_seconds)
             self._ceased_writes.update((call.dependency, call.name) for call in lasting.missing_calls)
         else:
-            lasting = await self._aftermath.compare_work_again(deviations, health.work_seconds)
-        self._aftermath.finished_calls.update(background_keys(lasting))
+            lasting = await self._recovery_watch.compare_work_again(deviations, health.work_seconds)
+        self._recovery_watch.finished_calls.update(background_keys(lasting))
         calls = tuple(call for call in deviations.missing_calls if call not in lasting.missing_calls)
         return replace(deviations, missing_calls=calls, wrong_responses=tuple(responses), is_cured_by_restart=True)

@@ -6,13 +6,13 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.scan.history.aftermath import WrongResponse
+from raftchaos.scan.history.deviations import WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.content import StableContent
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.trials import ProcedureName, Trial
-from raftchaos.scan.procedures.aftermath import RESEND_PAUSE_SECONDS
 from raftchaos.scan.procedures.kinds.send import SendOnce
+from raftchaos.scan.procedures.recovery_watch import RESEND_PAUSE_SECONDS
 from raftchaos.scan.proxies.tracer import now
 
 _CONTROL_WRITES: Final = 2
@@ -86,10 +86,12 @@ class Refill(_ComparingResponses):
         # A value that changes with each refill, such as its time, says nothing.
         normal = {trial.request: usual.without(usual.differences(refilled))}
         history = await super().run(trial, grace_seconds)
-        deviations = await self._health.aftermath.compare_responses(normal, self._knowledge.settings.recovery_seconds)
+        deviations = await self._health.recovery_watch.compare_responses(
+            normal, self._knowledge.settings.recovery_seconds
+        )
         if deviations:
             await self._send_past_cache(trial)
-            if await self._health.aftermath.compare_responses(normal, 0.0):
+            if await self._health.recovery_watch.compare_responses(normal, 0.0):
                 return history
         is_comparable = deviations or usual.filled_paths
         return replace(history, wrong_responses=deviations.wrong_responses) if is_comparable else history

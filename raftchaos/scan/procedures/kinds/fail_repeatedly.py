@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from raftchaos.scan.history.aftermath import RepeatedFailures
+from raftchaos.scan.history.deviations import RepeatedFailures
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.trials import ProcedureName, Trial

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import structs
 
-from raftchaos.scan.history.aftermath import Deviations
+from raftchaos.scan.history.deviations import Deviations
 from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.model.content import WHOLE_BODY, StableContent
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
@@ -34,7 +34,7 @@ class Idle(Procedure):
         return self._knowledge.settings.timeout_seconds
 
     async def prepare(self, trials: Sequence[Trial], grace_seconds: float) -> None:
-        await self._health.ensure(profile.name for profile in self._health.aftermath.simple_requests())
+        await self._health.ensure(profile.name for profile in self._health.recovery_watch.simple_requests())
 
     async def run(self, trial: Trial, grace_seconds: float) -> History:
         history = await self._disturb(trial)
@@ -46,14 +46,14 @@ class Idle(Procedure):
 
     async def _disturb(self, trial: Trial) -> History:
         """Inject a trial's faults while no request is in progress. The outcome is good if nothing has changed."""
-        aftermath = self._health.aftermath
+        recovery_watch = self._health.recovery_watch
         planned_work = self._knowledge.background_work(trial.dependency)
-        profiles = aftermath.simple_requests()
+        profiles = recovery_watch.simple_requests()
         self._tracer.forget()
-        before = await aftermath.send_each(profiles)
-        if absent := await aftermath.compare_background_calls(self._unfinished(trial), self._health.work_seconds):
+        before = await recovery_watch.send_each(profiles)
+        if absent := await recovery_watch.compare_background_calls(self._unfinished(trial), self._health.work_seconds):
             await self._health.try_restart(absent)  # An earlier trial has ended the work.
-            before = await aftermath.send_each(profiles)
+            before = await recovery_watch.send_each(profiles)
         work = self._unfinished(trial)
         if not work:
             return History(trial, Outcome(OutcomeKind.NO_RESPONSE), 0.0, took_effect=False)
@@ -75,13 +75,13 @@ class Idle(Procedure):
 
     def _unfinished(self, trial: Trial) -> list[BackgroundCall]:
         work = self._knowledge.background_work(trial.dependency)
-        return [call for call in work if call.key not in self._health.aftermath.finished_calls]
+        return [call for call in work if call.key not in self._health.recovery_watch.finished_calls]
 
     async def _compare(self, trial: Trial, work: Sequence[BackgroundCall], before: Iterable[Response]) -> Deviations:
         """Wait for the background work, and then for the responses, for which no backoff is left as an excuse."""
         recovery_seconds = self._knowledge.settings.recovery_seconds
         profiles = self._knowledge.profiles
-        deviations = await self._health.aftermath.compare_background_calls(
+        deviations = await self._health.recovery_watch.compare_background_calls(
             work, CIRCUIT_BREAKER_FACTOR * recovery_seconds
         )
         if deviations:
@@ -91,8 +91,8 @@ class Idle(Procedure):
             for response in before
             if response.outcome.is_good
         }
-        deviations = await self._health.aftermath.compare_responses(normal, recovery_seconds + cycle_seconds(work))
-        await self._health.aftermath.finish_flows()
+        deviations = await self._health.recovery_watch.compare_responses(normal, recovery_seconds + cycle_seconds(work))
+        await self._health.recovery_watch.finish_flows()
         # The failures of a request that calls the dependency itself are a matter of its recovery.
         wrong = tuple(
             response

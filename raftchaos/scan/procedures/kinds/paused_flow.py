@@ -517,7 +517,7 @@ class RestartBetweenSteps(_AfterResponse):
         tracer = self._tracer
         started_at = now()
         await self._health.restart()
-        usual_calls = self._health.aftermath.usual_background_calls()
+        usual_calls = self._health.recovery_watch.usual_background_calls()
         subscriptions = [call for call in usual_calls if call.period_seconds is None]
         await tracer.wait_until(
             lambda: not tracer.background.absent(subscriptions, tracer.calls_since(started_at)),

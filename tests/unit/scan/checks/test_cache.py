@@ -12,7 +12,7 @@ from raftchaos.scan.checks import cache
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.checks.framework.lasting_change import LastingChange
 from raftchaos.scan.engine.trial_log import fingerprint
-from raftchaos.scan.history.aftermath import Deviations, WrongResponse
+from raftchaos.scan.history.deviations import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap, NotApplicable
 from raftchaos.scan.model.outcomes import Outcome

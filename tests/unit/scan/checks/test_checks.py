@@ -20,7 +20,7 @@ from raftchaos.scan.checks import (
 )
 from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.checks.framework.lasting_change import LastingChange, describe_past_fault
-from raftchaos.scan.history.aftermath import Deviations, WrongResponse
+from raftchaos.scan.history.deviations import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
@@ -104,7 +104,7 @@ STILL_FAILING = Deviations(10.0, wrong_responses=(WrongResponse(CART.name, bad()
 
 
 @pytest.mark.parametrize(
-    ("aftermath", "expected"),
+    ("later_state", "expected"),
     [
         (Recovery(0.1, 2, bad()), None),
         (Recovery(1.0, 5, bad()), recovery.LaterRequestsFailed(5, 1.0, bad())),
@@ -113,8 +113,8 @@ STILL_FAILING = Deviations(10.0, wrong_responses=(WrongResponse(CART.name, bad()
         (Recovery(succeeds=False, exit_code=1), recovery.ServiceExited(1)),
     ],
 )
-def test_recovery(aftermath, expected):
-    assert evidence(recovery, CART, planned(recovery, CART)[0], recovery=aftermath) == expected
+def test_recovery(later_state, expected):
+    assert evidence(recovery, CART, planned(recovery, CART)[0], recovery=later_state) == expected
 
 
 def test_damage_after_a_failover_is_not_described_as_that_of_an_outage():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.scan.checks import invariant
-from raftchaos.scan.history.aftermath import ALREADY_BROKEN, Verification
+from raftchaos.scan.history.deviations import ALREADY_BROKEN, Verification
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.planning import faults

@@ -13,8 +13,8 @@ from raftchaos.scan.checks import background, leak, recovery, startup, swallowed
 from raftchaos.scan.checks.framework.check import Check, JobCheck, Judgment, Weakness
 from raftchaos.scan.checks.framework.lasting_change import WORK_STOPPED, harm_of
 from raftchaos.scan.checks.framework.registry import select_checks
-from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall, RepeatedFailures, WrongResponse
 from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory
+from raftchaos.scan.history.deviations import CallOrigin, Deviations, MissingCall, RepeatedFailures, WrongResponse
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, Site
@@ -95,8 +95,8 @@ def test_a_response_that_a_fault_of_the_idle_service_has_changed_is_a_weakness()
 
 @pytest.mark.parametrize(("status", "is_new"), [(202, False), (200, True)])
 def test_skipped_work_that_survives_a_restart_must_be_new(status: int, is_new: bool) -> None:
-    aftermath = Recovery(10.0, deviations=SKIPPED_WORK, survives_restart=True)
-    judgment = judge(recovery.CHECK, History(OUTAGE, good(status), 0.1, took_effect=True, recovery=aftermath))
+    later_state = Recovery(10.0, deviations=SKIPPED_WORK, survives_restart=True)
+    judgment = judge(recovery.CHECK, History(OUTAGE, good(status), 0.1, took_effect=True, recovery=later_state))
     assert (judgment is not Gap.STORED_DAMAGE) is is_new
 
 

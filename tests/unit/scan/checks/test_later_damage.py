@@ -16,7 +16,7 @@ from raftchaos.scan.checks import invariant
 from raftchaos.scan.checks.framework import later_damage
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
 from raftchaos.scan.databases.value_changes import response_changes
-from raftchaos.scan.history.aftermath import Verification
+from raftchaos.scan.history.deviations import Verification
 from raftchaos.scan.history.later_state import (
     WHOLE,
     FailedStep,

@@ -12,7 +12,7 @@ from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.trials import Impact, Trial
-from raftchaos.scan.procedures.breakdowns import Breakdown, FailingRequest, KnownDamage
+from raftchaos.scan.procedures.known_damage import FailingRequest, KnownDamage, ServiceFailure
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.accepted import with_findings
 from raftchaos.scan.wording.summary import build_scan_report
@@ -126,23 +126,23 @@ async def test_an_accepted_finding_does_not_explain_another_request_that_fails_w
     assert [(suspicion.code, suspicion.subject) for suspicion in result.suspicions] == [(Gap.OUT_OF_TIME, "GET /b")]
 
 
-def damage_at_a(aftermath: Recovery) -> KnownDamage:
+def damage_at_a(later_state: Recovery) -> KnownDamage:
     known = KnownDamage()
-    known.add(History(Trial("GET /a", "a", (), Impact.OUTAGE), bad(), 0.1, took_effect=True, recovery=aftermath))
+    known.add(History(Trial("GET /a", "a", (), Impact.OUTAGE), bad(), 0.1, took_effect=True, recovery=later_state))
     return known
 
 
 @pytest.mark.parametrize(
-    ("aftermath", "has_exited"), [(Recovery(exit_code=1), True), (Recovery(succeeds=False), False)]
+    ("later_state", "has_exited"), [(Recovery(exit_code=1), True), (Recovery(succeeds=False), False)]
 )
 def test_a_finding_explains_only_the_same_damage_after_a_fault_at_its_dependency(
-    aftermath: Recovery, has_exited: bool
+    later_state: Recovery, has_exited: bool
 ) -> None:
-    known = damage_at_a(aftermath)
+    known = damage_at_a(later_state)
 
-    assert known.explains(Breakdown(has_exited, frozenset("ab")))
-    assert not known.explains(Breakdown(has_exited, frozenset("b")))
-    assert not known.explains(Breakdown(not has_exited, frozenset("ab")))
+    assert known.explains(ServiceFailure(has_exited, frozenset("ab")))
+    assert not known.explains(ServiceFailure(has_exited, frozenset("b")))
+    assert not known.explains(ServiceFailure(not has_exited, frozenset("ab")))
 
 
 def test_a_finding_about_a_few_failures_explains_no_more_than_those() -> None:

@@ -1,4 +1,4 @@
-"""Which trial runs again, given the leads of a log."""
+"""Which trial runs again, given the entries of a log."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from raftchaos.scan.engine.trial_log import (
     Cleared,
     Confirmed,
     Examined,
+    FollowUpEntry,
     Judged,
-    Lead,
     NeedsOwnRun,
     RanAlone,
     Refutation,
@@ -31,7 +31,7 @@ from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import faults
-from raftchaos.scan.procedures.events import Disturbance, DisturbanceKind
+from raftchaos.scan.procedures.events import Malfunction, MalfunctionKind
 from tests.support.scan_traces import call, good, profile
 
 CART = profile("GET /cart", [call("redis", f"GET {number}") for number in range(6)])
@@ -47,13 +47,13 @@ def seen(history: History, severity: Severity, check: Check = wrong_status.CHECK
     return Seen(check, history.trial, Weakness(severity, timeout.StillWaiting(10.0)), history)
 
 
-def trials_that_run_alone(leads: list[Lead]) -> list[Trial]:
+def trials_that_run_alone(entries: list[FollowUpEntry]) -> list[Trial]:
     """Return the suspects in their order, if none of them shows anything."""
     trials = []
-    while (suspect := choose_suspect(leads)) is not None:
+    while (suspect := choose_suspect(entries)) is not None:
         assert isinstance(suspect, PossibleCause)
         trials.append(suspect.trial)
-        leads.append(RanAlone(suspect.trial, suspect.disturbance and suspect.disturbance.subject))
+        entries.append(RanAlone(suspect.trial, suspect.malfunction and suspect.malfunction.subject))
     return trials
 
 
@@ -62,10 +62,10 @@ def test_the_worst_weakness_is_examined_first_together_with_the_others_of_its_hi
     medium = seen(history_of(TRIALS[0]), Severity.MEDIUM)
     low = seen(shared_history, Severity.LOW)
     high = seen(shared_history, Severity.HIGH, timeout.CHECK)
-    leads: list[Lead] = [NeedsOwnRun(TRIALS[2]), medium, low, high]
+    entries: list[FollowUpEntry] = [NeedsOwnRun(TRIALS[2]), medium, low, high]
 
-    assert choose_suspect(leads) == UnconfirmedWeaknesses((high, low))
-    assert choose_suspect([*leads, Examined(high), Examined(low)]) == UnconfirmedWeaknesses((medium,))
+    assert choose_suspect(entries) == UnconfirmedWeaknesses((high, low))
+    assert choose_suspect([*entries, Examined(high), Examined(low)]) == UnconfirmedWeaknesses((medium,))
 
 
 def test_damage_is_examined_before_a_worse_weakness_whose_control_would_restart_the_service() -> None:
@@ -83,10 +83,10 @@ def test_a_minor_weakness_can_wait_but_is_not_forgotten() -> None:
 
 
 def test_a_trial_that_can_only_add_to_a_known_weakness_can_wait() -> None:
-    leads = [NeedsOwnRun(TRIALS[0], is_minor=True)]
+    entries = [NeedsOwnRun(TRIALS[0], is_minor=True)]
 
-    assert choose_suspect(leads, includes_minor=False) is None
-    assert choose_suspect(leads, includes_minor=True) == PossibleCause(TRIALS[0])
+    assert choose_suspect(entries, includes_minor=False) is None
+    assert choose_suspect(entries, includes_minor=True) == PossibleCause(TRIALS[0])
 
 
 def test_a_suspicion_gets_a_control_until_one_has_failed_to_explain_the_same() -> None:
@@ -98,14 +98,14 @@ def test_a_suspicion_gets_a_control_until_one_has_failed_to_explain_the_same() -
     assert choose_suspect([first, second, Examined(first)]) is None
 
 
-def test_only_the_last_few_trials_run_again_after_a_temporary_disturbance() -> None:
-    leads: list[Lead] = [Disturbance(DisturbanceKind.TEMPORARY, TRIALS, CART.name)]
+def test_only_the_last_few_trials_run_again_after_a_temporary_malfunction() -> None:
+    entries: list[FollowUpEntry] = [Malfunction(MalfunctionKind.TEMPORARY, TRIALS, CART.name)]
 
-    assert trials_that_run_alone(leads) == [TRIALS[5], TRIALS[4], TRIALS[3]]
+    assert trials_that_run_alone(entries) == [TRIALS[5], TRIALS[4], TRIALS[3]]
 
 
 def test_the_search_for_lasting_damage_goes_backward_and_ends_with_a_finding_about_damage() -> None:
-    damage = Disturbance(DisturbanceKind.LASTING, TRIALS, CART.name)
+    damage = Malfunction(MalfunctionKind.LASTING, TRIALS, CART.name)
     weakness = Weakness(Severity.HIGH, timeout.StillWaiting(10.0))
 
     assert trials_that_run_alone([damage, Confirmed(wrong_status.CHECK, TRIALS[5], weakness)]) == list(reversed(TRIALS))
@@ -113,20 +113,20 @@ def test_the_search_for_lasting_damage_goes_backward_and_ends_with_a_finding_abo
 
 
 def test_a_trial_that_has_run_alone_for_another_reason_is_not_ruled_out_as_the_cause_of_damage() -> None:
-    leads: list[Lead] = [RanAlone(TRIALS[0]), Disturbance(DisturbanceKind.LASTING, TRIALS[:1], "GET /other")]
+    entries: list[FollowUpEntry] = [RanAlone(TRIALS[0]), Malfunction(MalfunctionKind.LASTING, TRIALS[:1], "GET /other")]
 
-    assert trials_that_run_alone(leads) == [TRIALS[0]]
+    assert trials_that_run_alone(entries) == [TRIALS[0]]
 
 
 def test_the_search_for_a_stopped_poller_begins_with_the_trial_during_which_it_was_last_seen() -> None:
-    leads: list[Lead] = [Disturbance(DisturbanceKind.STOPPED_BACKGROUND_CALL, TRIALS, "poller")]
+    entries: list[FollowUpEntry] = [Malfunction(MalfunctionKind.STOPPED_BACKGROUND_CALL, TRIALS, "poller")]
 
-    assert trials_that_run_alone(leads) == list(TRIALS)
+    assert trials_that_run_alone(entries) == list(TRIALS)
 
 
 def test_a_trial_that_has_passed_is_undecided_for_as_long_as_it_is_an_open_suspect() -> None:
     entries = [Judged(check, TRIALS[0]) for check in (recovery.CHECK, wrong_status.CHECK)]
-    open_suspects = trials_to_run_alone([Disturbance(DisturbanceKind.TEMPORARY, TRIALS[:1], CART.name)])
+    open_suspects = trials_to_run_alone([Malfunction(MalfunctionKind.TEMPORARY, TRIALS[:1], CART.name)])
 
     conclusions = conclude(entries, {suspect.trial.key for suspect in open_suspects})
 

@@ -15,8 +15,8 @@ import pytest
 
 from raftchaos.common.errors import UnsupportedFormat, UsageError
 from raftchaos.proxy.results.calls import Assignment, Change, ValueKind, WriteOperation
-from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall
 from raftchaos.scan.history.deployments import DeploymentTrial, StartHistory, StopHistory
+from raftchaos.scan.history.deviations import CallOrigin, Deviations, MissingCall
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
 from raftchaos.scan.history.requests import History, Hold, Recovery, Response, SecondCopy
 from raftchaos.scan.model.cases import Site

@@ -12,7 +12,7 @@ from raftchaos.common.verdict import Verdict
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.engine import Engine
-from raftchaos.scan.history.aftermath import CallOrigin
+from raftchaos.scan.history.deviations import CallOrigin
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.trials import ProcedureName

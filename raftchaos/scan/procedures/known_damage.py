@@ -11,7 +11,7 @@ from typing import NamedTuple
 from raftchaos.scan.history.requests import History
 
 
-class Breakdown(NamedTuple):
+class ServiceFailure(NamedTuple):
     """The service has exited, or a request has kept failing."""
 
     has_exited: bool
@@ -38,7 +38,7 @@ class KnownDamage:
         """The largest number of later requests that have failed before the service recovered by itself."""
 
     def add(self, history: History) -> None:
-        """Take into account that a check has a finding about the aftermath of a trial."""
+        """Take into account that a check has a finding about the recovery from a trial."""
         recovery = history.recovery
         dependency = history.trial.dependency
         has_bad_response = any(not response.outcome.is_good for response in recovery.deviations.wrong_responses)
@@ -49,9 +49,11 @@ class KnownDamage:
         else:
             self._failed_sends[dependency] = max(recovery.failed_requests, self._failed_sends.get(dependency, 0))
 
-    def explains(self, breakdown: Breakdown) -> bool:
+    def explains(self, service_failure: ServiceFailure) -> bool:
         """Return whether a finding has shown the same kind of damage after a fault that may have caused this one."""
-        return not breakdown.dependencies.isdisjoint(self._exits if breakdown.has_exited else self._lasting_failures)
+        return not service_failure.dependencies.isdisjoint(
+            self._exits if service_failure.has_exited else self._lasting_failures
+        )
 
     def explains_failures(self, request: FailingRequest) -> bool:
         """Return whether a finding has shown at least as many failures after a fault that this request has met."""

@@ -42,12 +42,12 @@ BACKGROUND_WORK = {"POST /reindex": ["clear_flag"], "POST /receipt": ["send_rece
 def test_a_weakness_replays_until_it_is_repaired(tmp_path: Path, check: str, work: str, evidence: str) -> None:
     requests = ["GET /status"] if check == "background" else [work, "GET /status"]
     background_work = [work] if check == "background" else BACKGROUND_WORK.get(work, [])
-    sample = f"aftermath/{work.rpartition('/')[2]}"
+    sample = f"lasting-damage/{work.rpartition('/')[2]}"
     with running_dependencies(tmp_path) as ports:
 
         def scan(option: str, *, repaired: bool, name: str | None = None) -> ScanResult:
             shop = shop_command("python", ports, repaired=repaired)
-            command = [*shop.arguments[:-1], str(SOURCES / "aftermath_shop.py"), *background_work]
+            command = [*shop.arguments[:-1], str(SOURCES / "lasting_damage_shop.py"), *background_work]
             return run_scan(
                 tmp_path, option, *shop.url_options(requests), "--", *command, timeout_seconds=1.5, name=name
             )
@@ -71,7 +71,7 @@ def test_a_failover_is_tried_at_each_dependency_of_a_flow(tmp_path: Path, repair
     steps = ["POST /sql_write", "POST /redis_write"]
     with running_dependencies(tmp_path) as ports:
         shop = shop_command("python", ports, repaired=repaired)
-        command = [*shop.arguments[:-1], str(SOURCES / "aftermath_shop.py")]
+        command = [*shop.arguments[:-1], str(SOURCES / "lasting_damage_shop.py")]
         flow = " && ".join(f"curl --fail --request {url.removeprefix('--url=')}" for url in shop.url_options(steps))
         result = run_scan(tmp_path, "--check=failover", f"--flow={flow}", "--", *command, timeout_seconds=1.5)
 
@@ -85,7 +85,7 @@ def test_a_failover_is_tried_at_each_dependency_of_a_flow(tmp_path: Path, repair
 def test_a_read_only_connection_that_stays_open_and_unused_is_not_a_passed_failover(tmp_path: Path) -> None:
     with running_dependencies(tmp_path) as ports:
         shop = shop_command("python", ports, repaired=False)
-        command = [*shop.arguments[:-1], str(SOURCES / "aftermath_shop.py")]
+        command = [*shop.arguments[:-1], str(SOURCES / "lasting_damage_shop.py")]
         urls = shop.url_options(["POST /once_pooled_write"])
         result = run_scan(tmp_path, "--check=failover", *urls, "--", *command, is_inconclusive=True)
 

@@ -11,7 +11,7 @@ import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
-from raftchaos.scan.history.aftermath import CallOrigin, Deviations, MissingCall, WrongResponse
+from raftchaos.scan.history.deviations import CallOrigin, Deviations, MissingCall, WrongResponse
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import Response
@@ -31,7 +31,7 @@ _LOGIN_ROUNDS: Final = frozenset({4, 16, 64, 192})
 _MAX_SIMPLE_REQUESTS: Final = 10
 
 
-class Aftermath:
+class RecoveryWatch:
     """Waits until a service behaves as in a normal run. No fault may be active.
 
     Args:
