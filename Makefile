@@ -20,10 +20,10 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: help demo test lint format coverage docs pages pictures console dist bench soak lock clean
+.PHONY: help demo test lint format coverage docs pages pictures console deb dist bench soak lock clean
 
 help:
-	@echo "make demo      map and scan a small shop, forecast a disk, and kill the leader during an experiment (a minute)"
+	@echo "make demo      watch, test and scan a small shop, and kill the leader during an experiment (a minute)"
 	@echo "make test      run the unit tests, recorded scans, short simulations and three real peers (3 to 8 minutes on two cores)"
 	@echo "               with HALF=scan or HALF=cluster, only those of that half and the shared ones"
 	@echo "make lint      run ruff, mypy and the import rules"
@@ -33,6 +33,7 @@ help:
 	@echo "make pages     update the generated pages, schemas and dashboards"
 	@echo "make pictures  take the pictures in docs/img anew, from real runs (needs chromium)"
 	@echo "make console   build the web console from its source (needs npm)"
+	@echo "make deb       build only the Debian package, in dist (on Debian 12; needs dpkg-dev)"
 	@echo "make dist      build the wheel, the source archive, the Debian package and the container image in dist (as root on Debian 12)"
 	@echo "make bench     run the benchmarks that the documentation cites (as root)"
 	@echo "make soak      run 10,000 simulated clusters, 100,000 generated documents, repeated kills, random failures and all scans (hours; as root)"
@@ -116,6 +117,13 @@ $(IMAGE): $(READY) deploy/Dockerfile $(wildcard $(shell git ls-files raftchaos c
 	PYTHON=$(CURDIR)/$(BIN)/python deploy/image/files.sh build/image dist/*.whl
 	$(BIN)/python -m deploy.image.pack build/image raftchaos:$$($(BIN)/python -c 'import raftchaos; print(raftchaos.__version__)') $@
 
+# setuptools would add the files that an earlier build has left in build/lib.
+deb: $(INSTALLED)
+	@command -v dpkg-shlibdeps > /dev/null || { echo "found no dpkg-shlibdeps; run: apt-get install dpkg-dev"; exit 1; }
+	rm -rf build/lib build/wheel
+	$(BIN)/python -m pip wheel --disable-pip-version-check --quiet --no-deps --wheel-dir build/wheel .
+	PYTHON=$(CURDIR)/$(BIN)/python deploy/debian/build.sh dist build/wheel/*.whl
+
 dist: $(READY)
 	rm -f $(IMAGE)
 	$(MAKE) $(IMAGE)
@@ -128,7 +136,6 @@ pages: $(READY)
 	$(BIN)/python -m tests.stored_schemas
 
 pictures: $(READY)
-	$(BIN)/python docs/demo_picture.py
 	$(INSTALL) pillow
 	$(BIN)/python -m tests.system.console.pictures
 

@@ -38,48 +38,59 @@ from raftchaos.common.hints import DidYouMean, Hint, RunCommand
 
 EXIT_OUTPUT_CLOSED = 141  # Shells report 128 + SIGPIPE when the reader of a program's output has exited.
 
-COMMON_COMMANDS: dict[str, str] = {
-    "scan": "Find the weaknesses of your service, without any configuration.",
-    "discover": "Show the running services, and which of them calls which.",
-    "init": "Write the first experiments for your service.",
-    "peer": "Run a peer on this machine, alone or in a cluster.",
-    "run": "Run experiments from files.",
-    "console": "Watch and control experiments in a browser.",
-    "halt": "Revert every fault at once and start nothing more.",
-    "resume": "Lift the halt.",
-    "status": "Show the leader, the quorum, the nodes and halts.",
-    "analytics": "Show anomalies, trends, forecasts and health.",
-    "validate": "Check files without a cluster.",
-    "task": "List, show, watch, approve, cancel, rerun, pause and resume tasks.",
-    "fault": "List fault types and active faults; inject and revert faults.",
-    "proxy": "List, add and remove the proxies of a peer.",
-    "report": "Write the report of a finished task: HTML, Markdown, JUnit and others.",
+COMMAND_SECTIONS: dict[str, dict[str, str]] = {
+    "Watch a system": {
+        "peer": "Run a peer on this machine, alone or in a cluster.",
+        "cluster": "Make this host found, join or leave a cluster, under systemd.",
+        "status": "Show the leader, the nodes, and what will run out next.",
+        "analytics": "Show anomalies, trends, forecasts and health.",
+        "objective": "Choose the metrics in Prometheus that the peers forecast.",
+        "dashboards": "Export a Prometheus job, alerts and Grafana dashboards.",
+        "console": "Watch the cluster and control experiments in a browser.",
+    },
+    "Test a running system": {
+        "discover": "Show the running services, and which of them calls which.",
+        "init": "Write the first experiments for your service.",
+        "run": "Run experiments from files.",
+        "halt": "Revert every fault at once and start nothing more.",
+        "resume": "Lift the halt.",
+        "task": "List, watch and control experiments that were submitted.",
+        "report": "Write the report of a finished task, such as HTML or JUnit.",
+    },
+    "Scan a service": {
+        "scan": "Find the weaknesses of your service, without any configuration.",
+        "merge": "Combine the reports of the shards of a scan.",
+    },
+    "Write your own experiments": {
+        "template": "Print a ready-made experiment, to run or to adapt.",
+        "validate": "Check files without a cluster.",
+        "fault": "List fault types and active faults; inject and revert faults.",
+        "proxy": "List, add and remove the proxies of a peer.",
+        "exec": "Run a program whose connections go through the peer's proxies.",
+        "schedule": "List and control scheduled experiments.",
+        "freeze": "Add, list and remove periods in which no experiment starts.",
+    },
+    "Operate a cluster": {
+        "node": "List, drain and remove nodes; recover from a lost quorum.",
+        "autopilot": "Configure how the leader replaces voters and failed nodes.",
+        "reload": "Restart or upgrade a peer while its proxies keep relaying.",
+        "token": "Create, list and revoke tokens for callers and joining peers.",
+        "login": "Store a token for a cluster on another machine.",
+        "ca": "Show and replace the certificate authority of the cluster.",
+        "audit": "Show the audit trail.",
+        "backup": "Save the state of the cluster to a file.",
+        "restore": "Create a new cluster of one peer from a saved state.",
+        "operator": "Run experiments that are defined as Kubernetes resources.",
+    },
+    "More": {
+        "demo": "Run a demonstration on this machine, in about a minute.",
+        "doctor": "Show what does not work on this machine, and how to fix it.",
+        "mcp": "Serve the Model Context Protocol, for assistants.",
+        "version": "Show the version.",
+    },
 }
-OTHER_COMMANDS: dict[str, str] = {
-    "doctor": "Show what does not work on this machine, and how to fix it.",
-    "merge": "Combine the reports of the shards of a scan.",
-    "exec": "Run a program whose connections go through the proxies of the peer.",
-    "cluster": "Make this host found, join or leave a cluster, as a service of systemd.",
-    "node": "List, show, drain, uncordon, promote and remove nodes; create a cluster from a survivor.",
-    "autopilot": "Show and configure how the leader replaces voters and removes failed nodes.",
-    "reload": "Restart or upgrade a peer while its proxies keep relaying.",
-    "objective": "Add, list, remove and apply the queries in PromQL that the peers forecast.",
-    "schedule": "List, show, suspend, resume, trigger and remove scheduled experiments.",
-    "freeze": "Add, list and remove periods in which no experiment starts.",
-    "template": "Print a ready-made experiment, to run or to adapt.",
-    "mcp": "Serve the Model Context Protocol, for assistants.",
-    "operator": "Run experiments that are defined as Kubernetes resources.",
-    "dashboards": "Export a Prometheus job, alerts and Grafana dashboards.",
-    "token": "Create, list and revoke tokens for callers and joining peers.",
-    "login": "Store a token for a cluster on another machine.",
-    "ca": "Show and replace the certificate authority of the cluster.",
-    "audit": "Show the audit trail.",
-    "backup": "Save the state of the cluster to a file.",
-    "restore": "Create a new cluster of one peer from a saved state.",
-    "version": "Show the version.",
-    "demo": "Run a complete demonstration on this machine, in under a minute.",
-}
-COMMANDS = {**COMMON_COMMANDS, **OTHER_COMMANDS}
+"""The summary of each command, under the headings of `raftchaos --help`. The first three are those of the README."""
+COMMANDS = {name: summary for section in COMMAND_SECTIONS.values() for name, summary in section.items()}
 
 
 COMMAND_SYNONYMS = {
@@ -127,7 +138,7 @@ class LazyGroup(click.Group):
             raise
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        for title, commands in (("Commands", COMMON_COMMANDS), ("More", OTHER_COMMANDS)):
+        for title, commands in COMMAND_SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl(list(commands.items()))
 
@@ -155,15 +166,16 @@ def _unknown_command_hint(word: str) -> Hint:
 )
 @click.version_option(VERSION, "-V", "--version", prog_name="raftchaos", message="%(prog)s %(version)s")
 def cli() -> None:
-    """Break what your service depends on, and see whether the service survives. Every fault is reverted, whatever
-    happens to the peers that inject it.
+    """Learn what will run out, and whether your service survives the failure of what it depends on. Every fault is
+    reverted.
 
     \b
     Examples:
+      raftchaos peer                            watch this host
+      raftchaos init --service shop             write experiments for a service
+      raftchaos run chaos/experiments --wait    test it while it runs
+      raftchaos halt                            revert every fault at once
       raftchaos scan --url http://localhost:8000/cart -- uvicorn shop:app
-      raftchaos init                       scan your service, and save the settings
-      raftchaos run experiment.yaml --wait
-      raftchaos halt                       revert every fault at once
     """
 
 

@@ -1,8 +1,8 @@
 """The sequence of actions that `raftchaos demo` performs.
 
-The demo starts a shop and a cluster of peers. It scans the shop's orders service, and then runs the same experiment
-against two releases of its front service. It kills the cluster's leader during the second experiment, and finally
-verifies that no fault or process is left behind. Meanwhile, it maps the shop and forecasts a generated history.
+The demo starts a cluster of peers, and forecasts a generated history. It runs the same experiment against two releases
+of a shop, and kills the cluster's leader during the second. Its last result is the scan of the shop's orders service,
+which runs beside the other parts because it mostly waits. Finally, it verifies that no fault or process is left behind.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Any
 
 from raftchaos.analytics.results.views import Forecast
 from raftchaos.cli.demo.disk_forecast import forecast_disk
+from raftchaos.cli.demo.events import DemoEvent, Part, Progress, ScanEnded, ServiceMap
 from raftchaos.cli.demo.failover import Failover, fail_over
 from raftchaos.cli.demo.orders_scan import PLANTED_WEAKNESSES, scan_orders
 from raftchaos.cli.demo.processes import PROXY_NAME, DemoProcesses
@@ -110,16 +111,9 @@ def demo_experiment(url: str) -> dict[str, Any]:
 class Demonstration:
     """A single execution of the demonstration. Its method `run` may only be called once."""
 
-    def __init__(
-        self,
-        on_message: Callable[[str], None],
-        on_scan: Callable[[ScanReport], None],
-        on_task_update: Callable[[TaskView], None],
-    ) -> None:
-        """Set the callbacks that receive progress messages, the report of the scan, and each new state of the task."""
-        self._on_message = on_message
-        self._on_scan = on_scan
-        self._on_task_update = on_task_update
+    def __init__(self, on_event: Callable[[DemoEvent], None]) -> None:
+        """Set the callback that receives the progress, and each result as soon as it is due."""
+        self._on_event = on_event
         self._latest_view: TaskView | None = None
         self._links: list[ServiceLink] = []
         self._view_changed = asyncio.Event()
@@ -140,16 +134,24 @@ class Demonstration:
             processes = DemoProcesses(Path(directory))
             self.process_marker = processes.process_marker
             try:
-                self._on_message("starting three peers")
-                async with await processes.start_cluster() as client, asyncio.TaskGroup() as background:
-                    self._on_message(f"the cluster is up: {(await client.status(other_nodes=False)).leader} leads")
+                async with asyncio.TaskGroup() as background:
+                    self._on_event(Part.WATCH)
+                    self._on_event(Progress("starting three peers"))
                     forecast = background.create_task(forecast_disk(processes))
-                    scan = await self._run_scan(processes)
-                    first_task, task, failover, leftover_faults = await self._run_experiments(processes, client)
+                    async with await processes.start_cluster() as client:
+                        await processes.start_payments()
+                        scan_task = background.create_task(scan_orders(processes.payments_address))
+                        await processes.start_shop(client)
+                        self._on_event(await client.status())
+                        self._on_event(await forecast)
+                        self._on_event(Part.TEST)
+                        first_task, task, failover, leftover_faults = await self._run_experiments(processes, client)
+                    self._on_event(Part.SCAN)
+                    scan_outcome = await scan_task
+                    self._on_event(scan_outcome)
             except BaseExceptionGroup as group:
                 raise _first_raftchaos_error(group) from group
             finally:
-                self._on_message("stopping every process")
                 leftover_processes = await processes.stop_all()
         leftover_processes += [
             f"process {process.pid} still runs"
@@ -161,6 +163,7 @@ class Demonstration:
             for release_description, view, expected in expected_verdicts
             if view.verdict != expected
         ]
+        scan = scan_outcome.report if isinstance(scan_outcome, ScanEnded) else None
         if scan is not None and {finding.check for finding in scan.findings} != PLANTED_WEAKNESSES:
             problems.append("the scan did not find exactly the four weaknesses of the orders service")
         if failover.time_to_revert_seconds is None:
@@ -179,25 +182,21 @@ class Demonstration:
             seconds=time.monotonic() - started_at,
         )
 
-    async def _run_scan(self, processes: DemoProcesses) -> ScanReport | None:
-        await processes.start_payments()
-        report = await scan_orders(processes.payments_address, self._on_message)
-        if report is not None:
-            self._on_scan(report)
-        return report
-
     async def _run_experiments(
         self, processes: DemoProcesses, client: Client
     ) -> tuple[TaskView, TaskView, Failover, list[str]]:
-        """Start the shop and run both experiments. Return the tasks, the failover and any leftover faults."""
-        await processes.start_shop(client)
-        self._on_message("the shop is open, with payments behind the peers' proxies")
+        """Run both experiments on the running shop. Return the tasks, the failover and any leftover faults."""
+        self._on_event(Progress("experiment: can customers check out while payments fail, or are slow?"))
         first_task = await self._run_task(client, processes.checkout_url)
-        self._on_message("a new release takes orders without payments, and charges later; the same experiment again")
+        self._on_event(first_task)
+        self._on_event(Progress("the same experiment on a new release, which takes the order and charges later"))
         await processes.start_front("--charge-later")
         async with asyncio.TaskGroup() as group:
             failover_task = group.create_task(self._kill_leader_mid_step(processes, client))
             task = await self._run_task(client, processes.checkout_url)
+        self._on_event(task)
+        self._on_event(failover_task.result())
+        self._on_event(ServiceMap(self._links))
         faults = [
             f"the fault {fault.run or fault.fault} at {name}"
             for name, peer in processes.peers.items()
@@ -210,20 +209,16 @@ class Demonstration:
         self._latest_view = None
         submitted_task = await client.submit(demo_experiment(url))
         try:
-            task = await client.wait(submitted_task.id, timeout=TASK_TIMEOUT_SECONDS, on_update=self._record_update)
+            return await client.wait(submitted_task.id, timeout=TASK_TIMEOUT_SECONDS, on_update=self._record_update)
         except TimeoutError:
             raise HostEnvironmentError(f"the task had not ended within {TASK_TIMEOUT_SECONDS:.0f} s") from None
-        self._on_message(f"verdict {task.verdict}: {explain_verdict(task)}")
-        return task
 
     def _record_update(self, view: TaskView) -> None:
         self._latest_view = view
         self._view_changed.set()
-        self._on_task_update(view)
 
     async def _map_shop(self, processes: DemoProcesses, client: Client) -> None:
         """Discover the shop's calls. The other programs of this machine are left out."""
-        self._on_message("raftchaos discover")
         service_map = await client.discover(WATCH_SECONDS)
         self._links = [link for link in service_map.links if link.service and link.port in processes.shop_ports]
 
@@ -242,10 +237,8 @@ class Demonstration:
             # Without root, only an open connection shows its process. The shop's stay open while payments are slow.
             group.create_task(self._map_shop(processes, client))
             await asyncio.sleep(STEP_SECONDS / 2)
-            self._on_message("killing the leader with SIGKILL, halfway through a step")
-            failover = await fail_over(processes, client)
-        self._on_message(f"{failover.leader} leads, and {failover.killed} is back from its data directory")
-        return failover
+            self._on_event(Progress("killing the leader with SIGKILL, halfway through a step"))
+            return await fail_over(processes, client)
 
 
 def is_kill_step_active(view: TaskView | None, count: int) -> bool:

@@ -25,7 +25,7 @@ _GROWTH_PER_DAY: Final = 2.0
 _DAILY_AMPLITUDE: Final = 1.0
 _NOISE: Final = 0.3
 _NICENESS: Final = 10
-"""The forecast is computed beside the scan, and must not slow that down."""
+"""The forecast is computed while the peers and the scan start, and must not make them time out."""
 _TIMEOUT_SECONDS: Final = 300.0
 
 

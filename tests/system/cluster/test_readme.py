@@ -29,7 +29,7 @@ __all__ = ["terminal"]  # a fixture
 def test_the_readme_s_cluster_forms_and_each_peer_can_be_scraped(terminal: UserTerminal) -> None:
     outputs = []
     for line in shell_commands(
-        page_section((REPOSITORY_ROOT / "README.md").read_text(encoding="utf-8"), "Watch a system")
+        page_section((REPOSITORY_ROOT / "README.md").read_text(encoding="utf-8"), "Try three peers")
     ):
         if line.startswith(LONG_RUNNING_COMMANDS):
             start_and_wait(terminal, line)

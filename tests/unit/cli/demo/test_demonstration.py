@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from raftchaos.analytics.results.views import Forecast, ForecastPoint
-from raftchaos.cli.commands.demo import outcome_parts
+from raftchaos.cli.commands.demo import event_parts, outcome_parts
 from raftchaos.cli.demo.demonstration import STEPS, DemoOutcome, demo_experiment, is_kill_step_active
 from raftchaos.cli.demo.failover import Failover
 from raftchaos.cli.views.output import render
@@ -52,7 +52,6 @@ def test_the_kill_step_is_active_when_all_its_runs_are() -> None:
 @pytest.mark.parametrize(
     ("demo_outcome", "code", "expected"),
     [
-        (outcome(), 0, "A forecast from a generated history"),
         (outcome(), 0, "No fault left behind."),
         (outcome(problems=["a process"], processes_left=["a process"]), 1, "not as expected: a process"),
         (outcome(faults_left=["a fault"]), 6, "A FAULT MAY BE LEFT BEHIND"),
@@ -63,9 +62,16 @@ def test_the_outcome_determines_the_exit_code_and_the_summary(
     demo_outcome: DemoOutcome, code: int, expected: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     render(*outcome_parts(demo_outcome))
+    assert demo_outcome.exit_code == code
+    assert expected in capsys.readouterr().out
+
+
+def test_each_result_is_shown_once(capsys: pytest.CaptureFixture[str]) -> None:
+    result = outcome()
+    for event in (result.generated_forecast, result.first_task, result.task, result.failover):
+        render(*event_parts(event))
+    render(*outcome_parts(result))
+
     text = capsys.readouterr().out
-    assert (demo_outcome.exit_code, expected in text, "was killed: 50 ms later node-2 took over" in text) == (
-        code,
-        True,
-        True,
-    )
+    for expected in ("generated 14 days", "failed: ", "passed: ", "was killed: 50 ms later node-2 took over"):
+        assert text.count(expected) == 1, text

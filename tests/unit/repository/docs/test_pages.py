@@ -49,7 +49,7 @@ def test_commands_and_their_options_exist(name: str) -> None:
 
 def test_links_of_the_readme_resolve() -> None:
     """`make docs` checks the links of all other pages."""
-    links = re.findall(r"\]\(([^)#]+)", README.read_text())
+    links = re.findall(r'(?:\]\(|src=")([^)#"]+)', README.read_text())
     assert links
     assert [link for link in links if not (ROOT / link).exists()] == []
 
