@@ -1,8 +1,9 @@
-"""Compare the SLO evaluation with other tools' rules: false alarms and detection delays.
+"""Compare the evaluation of expectations with other tools' rules: false alarms and detection delays.
 
     python benchmarks/verdicts.py [--runs 2000] [--only false|delays|hiccups|well]
 
-It runs `experiments/evaluation/slo.py` on simulated traffic, with the objective that at most 1 % of requests fail.
+It runs `experiments/evaluation/expectations.py` on simulated traffic, with the expectation that at most 1 % of requests
+fail.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from numpy.typing import NDArray
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
+from raftchaos.experiments.evaluation.expectations import expectations_for
 from raftchaos.experiments.evaluation.sequential_test import ALPHA, DEFAULT_MAX_OUTAGE_SECONDS
-from raftchaos.experiments.evaluation.slo import objectives_for
 from raftchaos.experiments.evaluation.window_stats import Measurement
 from raftchaos.probes.spec.resolved import ResolvedProbe
 
@@ -35,27 +36,27 @@ RULES = ("one reading", "three in a row", "30 s mean", "SPRT")
 RNG = np.random.default_rng(7)
 
 
-class ObjectiveMonitor:
-    """The leader's evaluation of an error-share objective during a step (`experiments/evaluation/slo.py`)."""
+class ExpectationMonitor:
+    """The leader's evaluation of a limit on errors during a step (`experiments/evaluation/expectations.py`)."""
 
     def __init__(self, hiccup: int = DEFAULT_MAX_OUTAGE_SECONDS) -> None:
         probe = ResolvedProbe("shop", "traffic", {}, {"maxErrorRate": ALLOWED_ERROR_SHARE}, max_outage_seconds=hiccup)
-        (self._objective,) = objectives_for(probe, None, ALPHA)
+        (self._expectation,) = expectations_for(probe, None, ALPHA)
         self._ms = 0
 
     def observe(self, requests: float, bad: float) -> bool:
         """Add one second of traffic, and return whether a breach is now certain."""
-        self._objective.observe(Measurement(self._ms, self._ms + 1000, requests, bad))
+        self._expectation.observe(Measurement(self._ms, self._ms + 1000, requests, bad))
         self._ms += 1000
-        return bool(self._objective.breach(self._ms, has_ended=False))
+        return bool(self._expectation.breach(self._ms, has_ended=False))
 
     def is_healthy(self) -> bool:
         """Return whether the service counts as healthy."""
-        return bool(self._objective.status(self._ms).holds)
+        return bool(self._expectation.status(self._ms).holds)
 
     def is_breached_at_end(self) -> bool:
-        """Return whether the objective counts as breached when the step ends."""
-        return bool(self._objective.breach(self._ms, has_ended=True))
+        """Return whether the expectation counts as breached when the step ends."""
+        return bool(self._expectation.breach(self._ms, has_ended=True))
 
 
 def traffic(kind: str, rate: float, share: float, runs: int, calm: int = 0) -> tuple[Array, Array]:
@@ -92,7 +93,7 @@ def traffic(kind: str, rate: float, share: float, runs: int, calm: int = 0) -> t
     return requests.astype(float), RNG.binomial(requests, shares).astype(float)
 
 
-def our_alarm_times(requests: Array, failed: Array, make: Callable[[], ObjectiveMonitor], since: int = 0) -> Array:
+def our_alarm_times(requests: Array, failed: Array, make: Callable[[], ExpectationMonitor], since: int = 0) -> Array:
     """Return the second of each run at which a breach is certain, or infinity. Observation starts at `since`."""
     alarm_times = np.full(len(requests), np.inf)
     for run, cells in enumerate(np.dstack((requests, failed)).tolist()):
@@ -106,7 +107,7 @@ def healthy(requests: Array, failed: Array) -> Array:
     """Return the second of each run at which the service counts as healthy."""
     times = np.full(len(requests), np.inf)
     for run, cells in enumerate(np.dstack((requests, failed)).tolist()):
-        monitor = ObjectiveMonitor()
+        monitor = ExpectationMonitor()
         times[run] = next(
             (second + 1 for second, cell in enumerate(cells) if monitor.observe(*cell) or monitor.is_healthy()), np.inf
         )
@@ -149,7 +150,7 @@ def false(runs: int) -> str:
     rows = []
     for kind, factor in product(KINDS, (0.5, 1.0)):
         cells = [traffic(kind, rate, factor * ALLOWED_ERROR_SHARE, runs) for rate in RATES]
-        columns = [[our_alarm_times(*cell, ObjectiveMonitor), *other_alarm_times(*cell)] for cell in cells]
+        columns = [[our_alarm_times(*cell, ExpectationMonitor), *other_alarm_times(*cell)] for cell in cells]
         rows.append([kind, factor, *(" / ".join(map(share, rule)) for rule in zip(*columns, strict=True))])
     return table(("broken, %", "share / promise", "ours", *RULES), rows)
 
@@ -159,7 +160,7 @@ def delays(runs: int) -> str:
     rows = []
     for rate, times in product(RATES, (2, 5, 10, 100)):
         cells = traffic("constant", rate, times * ALLOWED_ERROR_SHARE, runs // 10, BASELINE_SECONDS)
-        alarm_times = [our_alarm_times(*cells, ObjectiveMonitor, since) for since in (BASELINE_SECONDS, 0)]
+        alarm_times = [our_alarm_times(*cells, ExpectationMonitor, since) for since in (BASELINE_SECONDS, 0)]
         rows.append(
             [
                 rate,
@@ -177,7 +178,7 @@ def hiccups(runs: int) -> str:
     """Tabulate the effect of `maxOutageSeconds` on false alarms and delays, at 50 requests a second."""
     rows = []
     for hiccup in (1, 2, 3, DEFAULT_MAX_OUTAGE_SECONDS, 10):
-        make_monitor = partial(ObjectiveMonitor, hiccup)
+        make_monitor = partial(ExpectationMonitor, hiccup)
         healthy = [
             our_alarm_times(*traffic(kind, 50, ALLOWED_ERROR_SHARE / 2, runs), make_monitor)
             for kind in ("bursts", "outages")

@@ -1549,20 +1549,20 @@ MUTANTS = (
     ),
     Mutant(
         "one slow response is not a breach",
-        "experiments.evaluation.slo:Objective._is_outage_significant",
+        "experiments.evaluation.expectations:Expectation._is_outage_significant",
         "",
         JUDGED,
         "return outage.measurements > 0",
     ),
     Mutant(
         "an experiment with too little coverage cannot pass",
-        "experiments.evaluation.slo:Objective.inconclusive_reason",
+        "experiments.evaluation.expectations:Expectation.inconclusive_reason",
         "required_coverage",
         f"{JUDGED} verdicts",
     ),
     Mutant(
         "a service with frequent errors cannot pass",
-        "experiments.evaluation.slo:Objective._is_significant_share",
+        "experiments.evaluation.expectations:Expectation._is_significant_share",
         "_BASELINE_P_VALUE",
         JUDGED,
         "return False",

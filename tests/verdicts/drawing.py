@@ -66,7 +66,7 @@ def generate_situation(seed: int, leader_killed: str = "") -> Situation:
             workers=pick([0, 0, 0, 1, 5]),
             timeout=pick([1, 5, 5, 10]),
             retries=pick([0, 0, 2]),
-            # Long polls would violate a latency objective.
+            # Long polls would violate a latency expectation.
             polls=pick([0] * 9 + [1]) * all(not probe.below for probe in probes),
         ),
         probes=() if has_assertion and with_probability(0.5) else probes,

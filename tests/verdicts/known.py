@@ -335,7 +335,7 @@ REGRESSIONS: dict[str, tuple[Situation, *tuple[str, ...]]] = {
         ),
         FAILED,
     ),
-    # The recovery check of a load allows failures during the faults, and is no objective that a task can pass.
+    # The recovery check of a load allows failures during the faults, and is no expectation that a task can pass.
     "audited writes fail only until soon after the fault": (
         Situation(Service(read_only=10), probes=(), writes=True, ledger=True),
         PASSED,
@@ -346,7 +346,7 @@ REGRESSIONS: dict[str, tuple[Situation, *tuple[str, ...]]] = {
         ),
         PASSED,
     ),
-    "a load without an objective works again": (Situation(Service(read_only=10), probes=(), writes=True), OBSERVED),
+    "a load without an expectation works again": (Situation(Service(read_only=10), probes=(), writes=True), OBSERVED),
 }
 OPEN: tuple[str, ...] = ()
 """The names of the regression cases that still get a wrong verdict."""

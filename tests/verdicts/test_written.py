@@ -131,7 +131,7 @@ def test_an_outage_after_parallel_steps_is_not_attributed_to_the_kill_among_them
     assert_reason(truth.explanation, AfterOneShotFault, overlaps_later_step=True)
 
 
-def test_a_throughput_objective_detects_outages_and_counts_real_requests() -> None:
+def test_a_throughput_expectation_detects_outages_and_counts_real_requests() -> None:
     healthy = CustomSituation(clients=Clients(rate=20), probes=(Probe(LOAD),), expect={"minRequestsPerSecond": 4})
     truth = simulate(healthy)
     assert_reason(truth.explanation, FaultsSurvived, is_traffic=True, total=581, wrong=0)

@@ -1,8 +1,8 @@
 """Task records: what each node observed during a task, and how the records are merged into a report.
 
-A *traffic probe* evaluates observed traffic instead of sending its own requests. An *objective* is a probe's limit on
-errors, latency or throughput, and a request is *bad* if it counts against an objective. Times are in milliseconds since
-the Unix epoch, on the leader's clock.
+A *traffic probe* evaluates observed traffic instead of sending its own requests. An *expectation* is a probe's limit on
+errors, latency or throughput, and a request is *bad* if it counts against an expectation. Times are in milliseconds
+since the Unix epoch, on the leader's clock.
 
 A record divides the task's time into *spans* of equal length. The spans depend only on the task, so they are the same
 on all nodes, and records can be added up span by span.
@@ -76,7 +76,7 @@ _MAX_SPANS: Final = 600
 _MAX_FAILURES: Final = 20
 """The largest number of failures that a node records for each probe."""
 _Counts = tuple[tuple[Count, Count], ...]
-"""For each objective, the total number of requests and the number of bad requests."""
+"""For each expectation, the total number of requests and the number of bad requests."""
 
 
 class RecordedOperation(Record, frozen=True, array_like=True):
@@ -386,7 +386,7 @@ def _record_probe(
 
 
 def _add_counts(first: _Counts, second: _Counts) -> _Counts:
-    """Add two sets of counts, objective by objective."""
+    """Add two sets of counts, expectation by expectation."""
     if not first or not second:
         return first or second
     return tuple(
@@ -549,7 +549,7 @@ def _span_state(probe: ResolvedProbe, counts: _Counts, unknown_count: int, secon
     if probe.type == traffic.PROBE.type:
         if not any(total for total, _ in counts):
             return None
-        return ProbeState.OK if _meets_objectives(TrafficProbe.of(probe), counts, seconds) else ProbeState.BAD
+        return ProbeState.OK if _meets_expectations(TrafficProbe.of(probe), counts, seconds) else ProbeState.BAD
     if any(bad for _, bad in counts):
         return ProbeState.BAD
     if unknown_count:
@@ -557,8 +557,8 @@ def _span_state(probe: ResolvedProbe, counts: _Counts, unknown_count: int, secon
     return ProbeState.OK if counts else None
 
 
-def _meets_objectives(probe: TrafficProbe, counts: _Counts, seconds: float) -> bool:
-    """Return whether one span, taken alone, meets every objective.
+def _meets_expectations(probe: TrafficProbe, counts: _Counts, seconds: float) -> bool:
+    """Return whether one span, taken alone, meets every expectation.
 
     The result only decides the span's color in a chart. For the verdict, the leader evaluates all spans together.
     """
@@ -570,5 +570,5 @@ def _meets_objectives(probe: TrafficProbe, counts: _Counts, seconds: float) -> b
     min_rate = expect.min_requests_per_second
     if min_rate is None:
         return True
-    requests, bad_requests = counts[-1]  # The throughput objective is the last one.
+    requests, bad_requests = counts[-1]  # The throughput expectation is the last one.
     return requests - bad_requests > min_rate * seconds

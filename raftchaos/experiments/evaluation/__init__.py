@@ -2,10 +2,9 @@
 
 Nodes run *probes*, which are repeated checks of the service, and send the results (*samples*) to the leader. The
 leader assigns the samples to *fault windows*, the periods in which each step's faults were active. It then checks the
-samples against the probe's expectations, each of which it treats as a service level objective (SLO). In this package,
-*objective* means such an SLO. An objective of the analytics arrives here as a `prometheus` probe.
+samples against the probe's *expectations*, which are its limits on errors, latency, downtime or throughput.
 
-A *breach* (a violated objective) must be statistically significant. A pass requires that the service was observed for
+A *breach* (a violated expectation) must be statistically significant. A pass requires that the service was observed for
 long enough. Any other result is inconclusive. A breach is also inconclusive if a *confounder*, an event other than the
 fault, could explain it.
 
@@ -20,10 +19,10 @@ The main modules, in the order in which data flows:
 - `metric_series`, `metric_history` and `metric_resolution`: the same for a query of metrics, which describes the past.
 - `alert_series`: the wait for alerts that fire after a fault has ended.
 - `window_stats`: the observed time, errors, outages and error bursts in one window.
-- `slo`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.
+- `expectations`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.
 - `recovery`: whether the service recovered after the faults, and `redirects`: after a redirect began or ended.
 - `until_recovered`: whether it recovered under a fault that it can get away from, such as a failover.
-- `service`: the judgment of a `service` probe, which has rules of its own instead of objectives.
+- `service`: the judgment of a `service` probe, which has rules of its own instead of expectations.
 - `causes`: explanations for a breach other than the faults.
 - `task_monitor`: holds the samples of one task, and shows them by fault window.
 - `evaluator`: combines all of these for the planner, which decides what a task does next. Start reading here.

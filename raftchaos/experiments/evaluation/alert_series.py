@@ -13,7 +13,7 @@ from typing import Final
 from raftchaos.experiments.evaluation.metric_history import MAX_WAIT_MS
 from raftchaos.experiments.evaluation.metric_resolution import TIMING_TOLERANCE_MS
 from raftchaos.experiments.evaluation.metric_series import observed_until_ms
-from raftchaos.experiments.evaluation.probe_series import ObjectiveFactory, PolledSeries
+from raftchaos.experiments.evaluation.probe_series import ExpectationFactory, PolledSeries
 from raftchaos.experiments.evaluation.samples import ProbeSample
 from raftchaos.experiments.evaluation.windows import FaultWindow
 from raftchaos.experiments.reasons.observations import AlertFiredAfterFault, AlertMayStillFire, Observation
@@ -26,8 +26,8 @@ _MAX_CHECKS: Final = 10_000
 class AlertSeries(PolledSeries):
     """The series of an `alert` probe."""
 
-    def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
-        super().__init__(probe, new_objectives)
+    def __init__(self, probe: ResolvedProbe, new_expectations: ExpectationFactory) -> None:
+        super().__init__(probe, new_expectations)
         self._checks: deque[ProbeSample] = deque(maxlen=_MAX_CHECKS)
 
     def on_sample(self, now_ms: int, node: str, sample: ProbeSample) -> None:

@@ -36,6 +36,7 @@ from raftchaos.experiments.evaluation.causes.confounders import (
     was_active_between,
 )
 from raftchaos.experiments.evaluation.causes.overload import HostLoadHistory, explain_slowness, find_slowness
+from raftchaos.experiments.evaluation.expectations import Expectation, ExpectationStatus
 from raftchaos.experiments.evaluation.exposure import exposures, summarize_faults
 from raftchaos.experiments.evaluation.late_attempts import LateAttemptOutcome, evaluate_late_attempt
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
@@ -51,7 +52,6 @@ from raftchaos.experiments.evaluation.response_times import response_times
 from raftchaos.experiments.evaluation.retry_analysis import FaultPeriod
 from raftchaos.experiments.evaluation.samples import ClientTrafficSource, TaskSample
 from raftchaos.experiments.evaluation.service.findings import find_service_failure, with_service_finding
-from raftchaos.experiments.evaluation.slo import Objective, SloStatus
 from raftchaos.experiments.evaluation.task_monitor import (
     SAMPLE_DELIVERY_SECONDS,
     TaskMonitor,
@@ -349,7 +349,7 @@ class SteadyStateEvaluator(Evaluator):
     def _outcome_if_breached(
         self, task: Task, fault_window: FaultWindow, evidence: WindowEvidence
     ) -> WindowOutcome | None:
-        """Return the outcome of a window in which an objective was certainly breached, and otherwise None.
+        """Return the outcome of a window in which an expectation was certainly breached, and otherwise None.
 
         A breach that only the faults can explain takes precedence over a confounded one.
         """
@@ -361,10 +361,10 @@ class SteadyStateEvaluator(Evaluator):
         task: Task,
         fault_window: FaultWindow,
         evidence: WindowEvidence,
-        breach: tuple[Objective, Observation, PulseWindow | None],
+        breach: tuple[Expectation, Observation, PulseWindow | None],
     ) -> WindowOutcome:
-        objective, observation, pulse_view = breach
-        since_ms, until_ms = objective.breach_interval(self._now_ms)
+        expectation, observation, pulse_view = breach
+        since_ms, until_ms = expectation.breach_interval(self._now_ms)
         faults_started_ms = min((run.active_ms for run in fault_window.runs if run.active_ms), default=0)
         since_ms = max(since_ms, faults_started_ms)
         suspect_runs = [
@@ -473,7 +473,7 @@ class SteadyStateEvaluator(Evaluator):
         task: Task,
         period: FaultPeriod,
         summaries: Collection[StoredProbeSummary],
-        recovery_statuses: Mapping[str, SloStatus],
+        recovery_statuses: Mapping[str, ExpectationStatus],
     ) -> tuple[StoredAssertionResult, ...]:
         """Evaluate the assertions. A violation by a probe's bad requests is undecided if it has another cause."""
         results = self._monitor_for(task).assertions.evaluate(period, self._live_nodes(), summaries, recovery_statuses)
@@ -531,11 +531,13 @@ class SteadyStateEvaluator(Evaluator):
         """
         statuses = self._statuses(task, ProbePhase.AFTER)
         monitor = self._monitor_for(task)
-        objectives = [
-            objective for series in monitor.series_in_phase(ProbePhase.AFTER) for objective in series.health_objectives
+        expectations = [
+            expectation
+            for series in monitor.series_in_phase(ProbePhase.AFTER)
+            for expectation in series.health_expectations
         ]
         wait_reason = next((status.observation for status in statuses if not status.holds), None)
-        is_down = any(objective.is_down for objective in objectives)
+        is_down = any(expectation.is_down for expectation in expectations)
 
         # Suppose that the service became stable before the recovery deadline, and well before this leader's term began.
         # An earlier leader has then already seen the recovery, so treat the service as recovered.
@@ -543,10 +545,10 @@ class SteadyStateEvaluator(Evaluator):
             faults_ended_ms + 1000 * task.orchestration.recovery_timeout_seconds,
             self._first_update_ms - STABLE_STREAK_MS,
         )
-        was_stable_earlier = all(0 < objective.stats.stable_since_ms <= deadline_ms for objective in objectives)
+        was_stable_earlier = all(0 < expectation.stats.stable_since_ms <= deadline_ms for expectation in expectations)
         # A `service` probe needs no such assumption, because its judgment does not depend on when it is made.
         was_stable_earlier &= all(series.status(self._now_ms).holds for series in monitor.service_series.values())
-        if monitor.last_healthy_ms <= faults_ended_ms and objectives and was_stable_earlier:
+        if monitor.last_healthy_ms <= faults_ended_ms and expectations and was_stable_earlier:
             monitor.last_healthy_ms = self._now_ms
 
         # Once the service has recovered between two steps, later problems are not attributed to the previous fault.
@@ -567,7 +569,7 @@ class SteadyStateEvaluator(Evaluator):
         )
         has_all_samples = self._delivery_time_passed(self._first_update_ms)
         if not (is_decided and assertions_ready and has_all_samples):
-            looks_breached = any(objective.looks_breached(self._now_ms) for objective in objectives)
+            looks_breached = any(expectation.looks_breached(self._now_ms) for expectation in expectations)
             was_unhealthy = looks_breached or any(status.last_unhealthy_ms for status in statuses)
             is_recovering = is_down or (was_unhealthy and not (is_healthy or already_recovered))
             return HealthAssessment(wait_reason, is_decided=False, awaits_recovery=is_recovering or not has_all_samples)
@@ -578,7 +580,9 @@ class SteadyStateEvaluator(Evaluator):
         summary = None if task.recovering_since_ms else self.evaluate(task).fault_summary
         return HealthAssessment(wait_reason, Explanation.of(category, problem, summary))
 
-    def _evaluate_recovery(self, task: Task, faults_ended_ms: int, statuses: list[SloStatus]) -> RecoveryEvaluation:
+    def _evaluate_recovery(
+        self, task: Task, faults_ended_ms: int, statuses: list[ExpectationStatus]
+    ) -> RecoveryEvaluation:
         """Evaluate the recovery, and make a breach inconclusive if periodic outages or a confounder explain it."""
         runs = [run for run in self._state.runs_of(task.id) if run.active_ms]
         monitor = self._monitor_for(task)
@@ -618,7 +622,7 @@ class SteadyStateEvaluator(Evaluator):
             else result
         )
 
-    def _statuses(self, task: Task, phase: ProbePhase) -> list[SloStatus]:
+    def _statuses(self, task: Task, phase: ProbePhase) -> list[ExpectationStatus]:
         return [series.status(self._now_ms) for series in self._monitor_for(task).series_in_phase(phase)]
 
     def _unobservable_reason(self, task: Task, phase: ProbePhase) -> Observation | None:

@@ -18,6 +18,7 @@ from typing import Final, Literal, NamedTuple
 
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.evaluation.active_intervals import Interval
+from raftchaos.experiments.evaluation.expectations import ExpectationStatus
 from raftchaos.experiments.evaluation.metric_resolution import (
     TIMING_TOLERANCE_MS,
     find_coarseness,
@@ -25,7 +26,6 @@ from raftchaos.experiments.evaluation.metric_resolution import (
     sampling_interval_ms,
 )
 from raftchaos.experiments.evaluation.samples import ProbeSample
-from raftchaos.experiments.evaluation.slo import SloStatus
 from raftchaos.experiments.evaluation.window_stats import MIN_HEALTHY_STREAK
 from raftchaos.experiments.reasons.observations import (
     FailedChecks,
@@ -297,16 +297,16 @@ class MetricHistory:
             return None
         return MetricsNotUpdated(self._probe.name, unchanged_ms / 1000, self.timing.interval_ms)
 
-    def undecided_status(self, observation: Observation | None = None) -> SloStatus:
+    def undecided_status(self, observation: Observation | None = None) -> ExpectationStatus:
         """Return the status for the time in which newer readings are awaited."""
         behind = MetricsBehind(self._probe.name, self.interval_ms, self.timing.window_ms, self.latest.failure)
-        return SloStatus(None, observation or behind, is_measurable=False, lag_ms=self._health_lag_ms)
+        return ExpectationStatus(None, observation or behind, is_measurable=False, lag_ms=self._health_lag_ms)
 
     @property
     def _health_lag_ms(self) -> int:
         return min(self.timing.window_ms + self.max_lag_ms, MAX_WAIT_MS)
 
-    def baseline_status(self, since_ms: int) -> SloStatus:
+    def baseline_status(self, since_ms: int) -> ExpectationStatus:
         """Return whether the service is healthy before the first fault.
 
         That takes a scrape after `since_ms`, but earlier samples count toward the length of the healthy period.
@@ -318,9 +318,9 @@ class MetricHistory:
         healthy_ms = complete_until_ms - self._streak_start_ms + self.timing.window_ms
         if complete_until_ms < since_ms or healthy_ms < _HEALTHY_BEFORE_MS or len(self._streak) < self._min_streak:
             return self.undecided_status(self.overdue_reason())
-        return SloStatus(True, healthy_since_ms=self._streak_start_ms, lag_ms=self._health_lag_ms)
+        return ExpectationStatus(True, healthy_since_ms=self._streak_start_ms, lag_ms=self._health_lag_ms)
 
-    def recovery_status(self, since_ms: int) -> SloStatus:
+    def recovery_status(self, since_ms: int) -> ExpectationStatus:
         """Return whether the service is healthy after the faults that ended at `since_ms`.
 
         Only a reading whose whole window lies after the faults can tell. An earlier one may be out of range because of
@@ -343,7 +343,7 @@ class MetricHistory:
         if outage is not None and outage.ended_ms > since_ms:
             healthy_since_ms = outage.healthy_since_ms
             last_unhealthy_ms = outage.last_begin_ms if outage.last_begin_ms >= since_ms else 0
-        return SloStatus(
+        return ExpectationStatus(
             True, healthy_since_ms=healthy_since_ms, last_unhealthy_ms=last_unhealthy_ms, lag_ms=self._health_lag_ms
         )
 
@@ -354,7 +354,7 @@ class MetricHistory:
         affordable = min(MIN_HEALTHY_STREAK, _MAX_STREAK_WAIT_MS // self.interval_ms)
         return max(2, affordable, self._probe.success_threshold)
 
-    def _status_out_of_range(self, since_ms: int) -> SloStatus:
+    def _status_out_of_range(self, since_ms: int) -> ExpectationStatus:
         excursion = self._excursions[-1]
         if excursion.last_begin_ms < since_ms or not self._is_outage(excursion):
             return self.undecided_status()
@@ -364,7 +364,7 @@ class MetricHistory:
             observation = WindowOutOfRange(errors, self.timing.window_ms)
         # The cause can lie anywhere in the window of the first bad value, even before the faults had ended.
         cause_since_ms = max(0, (excursion.last_good_ms or 0) - self.timing.window_ms)
-        return SloStatus(
+        return ExpectationStatus(
             False,
             observation,
             last_unhealthy_ms=excursion.last_begin_ms,

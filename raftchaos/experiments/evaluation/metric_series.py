@@ -16,6 +16,12 @@ from msgspec.structs import replace
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.evaluation.active_intervals import Interval
 from raftchaos.experiments.evaluation.causes.periodicity import Periodicity
+from raftchaos.experiments.evaluation.expectations import (
+    Expectation,
+    ExpectationStatus,
+    PolledExpectation,
+    worst_status,
+)
 from raftchaos.experiments.evaluation.metric_history import MetricHistory, Reading
 from raftchaos.experiments.evaluation.metric_resolution import (
     MIN_GAUGE_OUTAGE_SAMPLES,
@@ -25,9 +31,13 @@ from raftchaos.experiments.evaluation.metric_resolution import (
     is_outage,
     sampling_interval_ms,
 )
-from raftchaos.experiments.evaluation.probe_series import ObjectiveFactory, ObjectivesByWindow, PolledSeries, Vantage
+from raftchaos.experiments.evaluation.probe_series import (
+    ExpectationFactory,
+    ExpectationsByWindow,
+    PolledSeries,
+    Vantage,
+)
 from raftchaos.experiments.evaluation.samples import ProbeSample
-from raftchaos.experiments.evaluation.slo import Objective, PolledObjective, SloStatus, worst_status
 from raftchaos.experiments.evaluation.window_stats import Measurement, Outage
 from raftchaos.experiments.evaluation.windows import FaultWindow
 from raftchaos.experiments.reasons.observations import (
@@ -49,8 +59,8 @@ _DEFAULT_SCRAPE_INTERVAL_MS: Final = 60_000
 """The lag that is assumed until the first reading."""
 
 
-class GaugeObjective(PolledObjective):
-    """The objective of a query whose value describes the moment of a scrape. Each measurement is one observation."""
+class GaugeExpectation(PolledExpectation):
+    """The expectation of a query whose value describes the moment of a scrape. Each measurement is one observation."""
 
     def __init__(self, probe: ResolvedProbe, allowed_share: float, timing: QueryTiming) -> None:
         super().__init__(replace(probe, interval_seconds=sampling_interval_ms(probe, timing) / 1000), allowed_share)
@@ -63,8 +73,8 @@ class GaugeObjective(PolledObjective):
         return outage.measurements >= min_samples and is_outage(self._probe, self._timing, outage.min_ms)
 
 
-class WindowedObjective(GaugeObjective):
-    """The objective of a query whose value summarizes a window.
+class WindowedExpectation(GaugeExpectation):
+    """The expectation of a query whose value summarizes a window.
 
     The value stays out of range for up to a window after the cause, so the length of an outage is unknown.
     """
@@ -94,22 +104,22 @@ class WindowedObjective(GaugeObjective):
 class MetricSeries(PolledSeries):
     """The series of a `prometheus` probe."""
 
-    def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
-        super().__init__(probe, self._objectives_for_timing)
-        self._allowed_share = max(objective.allowed_share for objective in new_objectives())
+    def __init__(self, probe: ResolvedProbe, new_expectations: ExpectationFactory) -> None:
+        super().__init__(probe, self._expectations_for_timing)
+        self._allowed_share = max(expectation.allowed_share for expectation in new_expectations())
         self._timing = QueryTiming()
         self._histories: dict[Vantage, MetricHistory] = {}
 
-    def replace_probe(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
-        super().replace_probe(probe, self._objectives_for_timing)
+    def replace_probe(self, probe: ResolvedProbe, new_expectations: ExpectationFactory) -> None:
+        super().replace_probe(probe, self._expectations_for_timing)
 
     @property
     def has_window(self) -> bool:
         return bool(self._timing.window_ms)
 
-    def _objectives_for_timing(self) -> list[Objective]:
-        objective_type = WindowedObjective if self.has_window else GaugeObjective
-        return [objective_type(self.probe, self._allowed_share, self._timing)]
+    def _expectations_for_timing(self) -> list[Expectation]:
+        expectation_type = WindowedExpectation if self.has_window else GaugeExpectation
+        return [expectation_type(self.probe, self._allowed_share, self._timing)]
 
     # ---- Recording
 
@@ -144,7 +154,7 @@ class MetricSeries(PolledSeries):
 
     def _assign_to_window(
         self,
-        by_window: ObjectivesByWindow,
+        by_window: ExpectationsByWindow,
         window: FaultWindow,
         vantage: Vantage,
         measurements: tuple[Measurement, ...],
@@ -163,8 +173,8 @@ class MetricSeries(PolledSeries):
                 # The first sample after the faults shows their last part.
                 belongs = from_ms <= observed_ms and observed_ms - history.interval_ms < until_ms
             if belongs:
-                (objective,) = self._get_or_create_objectives(by_window, window, vantage)
-                objective.observe(measurement, (from_ms, until_ms))
+                (expectation,) = self._get_or_create_expectations(by_window, window, vantage)
+                expectation.observe(measurement, (from_ms, until_ms))
                 return
 
     # ---- Fault windows
@@ -190,8 +200,8 @@ class MetricSeries(PolledSeries):
         for history in self._histories.values():
             if reason := history.inconclusive_reason(intervals, faults_ms):
                 return reason
-            # The objective of a gauge finds gaps itself, and can tell whether they are next to failures.
-            has_failures = any(objective.stats.bad for objective in self.objectives_in(window))
+            # The expectation of a gauge finds gaps itself, and can tell whether they are next to failures.
+            has_failures = any(expectation.stats.bad for expectation in self.expectations_in(window))
             if (history.timing.window_ms or not has_failures) and (gap := history.find_gap(intervals)):
                 return gap
         return None
@@ -212,10 +222,10 @@ class MetricSeries(PolledSeries):
 
     # ---- Current health
 
-    def status(self, now_ms: int) -> SloStatus:
+    def status(self, now_ms: int) -> ExpectationStatus:
         """Return the current health, which is the worst status at any vantage point."""
         if not self._histories:
-            return SloStatus(
+            return ExpectationStatus(
                 None, self._latest_not_run() or NotProbedYet(self.probe.name), lag_ms=_DEFAULT_SCRAPE_INTERVAL_MS
             )
         statuses = [self._status_of(history, now_ms) for history in self._histories.values()]
@@ -227,7 +237,7 @@ class MetricSeries(PolledSeries):
                 return scattered_status._replace(lag_ms=status.lag_ms)
         return status
 
-    def _status_of(self, history: MetricHistory, now_ms: int) -> SloStatus:
+    def _status_of(self, history: MetricHistory, now_ms: int) -> ExpectationStatus:
         max_silence_ms = 1000 * (2 * self.probe.interval_seconds + self.probe.timeout_seconds) + _DELIVERY_DELAY_MS
         if history.latest.failure is None and now_ms - history.latest.checked_ms > max_silence_ms:
             return history.undecided_status(self._latest_not_run())

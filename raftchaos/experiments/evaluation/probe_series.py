@@ -1,10 +1,10 @@
 """The series of samples of one probe, and their assignment to fault windows.
 
-A *fault window* is the time in which one step's faults were active. An *objective* is a limit that the probe's results
-must meet, and a request is *bad* if it fails or is too slow. An `Objective` instance also accumulates the measurements
-that it evaluates, so each window has its own instances.
+A *fault window* is the time in which one step's faults were active. An *expectation* is a limit that the probe's
+results must meet, and a request is *bad* if it fails or is too slow. An `Expectation` instance also accumulates the
+measurements that it evaluates, so each window has its own instances.
 
-A `ProbeSeries` converts each sample into one measurement per objective. It evaluates the measurements separately for
+A `ProbeSeries` converts each sample into one measurement per expectation. It evaluates the measurements separately for
 each fault window, and also for the *current health*, which covers the time since the task's present phase (baseline,
 faults or recovery) began.
 
@@ -26,8 +26,8 @@ from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.evaluation.baseline.statuses import StatusBaseline
 from raftchaos.experiments.evaluation.causes.periodicity import Periodicity, detect_periodicity
+from raftchaos.experiments.evaluation.expectations import Expectation, ExpectationStatus, worst_status
 from raftchaos.experiments.evaluation.samples import ProbeSample
-from raftchaos.experiments.evaluation.slo import Objective, SloStatus, worst_status
 from raftchaos.experiments.evaluation.traffic import StragglerTracker
 from raftchaos.experiments.evaluation.window_stats import Measurement
 from raftchaos.experiments.evaluation.windows import FaultWindow, WindowKey
@@ -76,21 +76,21 @@ _FAILED_REQUEST: Final = Measurement(0, 0, total=1, bad=1)
 _NO_REQUEST: Final = Measurement(0, 0, total=0)
 """The outcome of a stalled second whose requests are still waiting. It counts as neither good nor bad."""
 
-ObjectiveFactory = Callable[[], list[Objective]]
-"""Creates the objectives of a probe for a new window."""
+ExpectationFactory = Callable[[], list[Expectation]]
+"""Creates the expectations of a probe for a new window."""
 Vantage = str | None
-ObjectivesByWindow = dict[tuple[WindowKey, Vantage], list[Objective]]
-"""The objectives of a probe for each combination of window and vantage point."""
+ExpectationsByWindow = dict[tuple[WindowKey, Vantage], list[Expectation]]
+"""The expectations of a probe for each combination of window and vantage point."""
 
 
 class ProbeSeries(ABC):
-    """The measurements of one probe in one task, and the objectives that evaluate them."""
+    """The measurements of one probe in one task, and the expectations that evaluate them."""
 
-    def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
+    def __init__(self, probe: ResolvedProbe, new_expectations: ExpectationFactory) -> None:
         self.probe = probe
-        self._new_objectives = new_objectives
-        self._by_window: ObjectivesByWindow = {}
-        self._health: dict[Vantage, list[Objective]] = {}
+        self._new_expectations = new_expectations
+        self._by_window: ExpectationsByWindow = {}
+        self._health: dict[Vantage, list[Expectation]] = {}
         self._baseline: dict[Vantage, deque[tuple[Measurement, ...]]] = {}
         self._first_fault_ms = 0
         self._phase_start_ms = 0
@@ -118,7 +118,9 @@ class ProbeSeries(ABC):
 
     def awaits_responses(self, now_ms: int, window: FaultWindow) -> bool:
         """Return whether a request that began before the end of the window may still be pending."""
-        last_request_ms = min((objectives[0].stats.last_begin_ms for objectives in self._health.values()), default=0)
+        last_request_ms = min(
+            (expectations[0].stats.last_begin_ms for expectations in self._health.values()), default=0
+        )
         return (
             last_request_ms < window.end_ms
             and now_ms - window.end_ms < 1000 * self.probe.timeout_seconds + _AGGREGATION_DELAY_MS
@@ -130,13 +132,13 @@ class ProbeSeries(ABC):
         return False
 
     def blind_spot(self, window: FaultWindow) -> Observation | None:
-        """Return why the probe may have missed a breach in a window that has ended, if its objectives cannot tell."""
+        """Return why the probe may have missed a breach in a window that has ended, if its expectations cannot tell."""
         return None
 
-    def replace_probe(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
-        """Continue with a changed version of the probe. Objectives that exist already are not affected."""
+    def replace_probe(self, probe: ResolvedProbe, new_expectations: ExpectationFactory) -> None:
+        """Continue with a changed version of the probe. Expectations that exist already are not affected."""
         self.probe = probe
-        self._new_objectives = new_objectives
+        self._new_expectations = new_expectations
 
     def set_phase(self, phase_start_ms: int, first_fault_ms: int) -> None:
         """Base the current health on the time since `phase_start_ms`, and end the baseline at the first fault."""
@@ -147,17 +149,17 @@ class ProbeSeries(ABC):
             for vantage, measurements in self._recent:
                 self._update_health(vantage, measurements)
 
-    def status(self, now_ms: int) -> SloStatus:
-        """Return the current health, which is the worst status of any objective at any vantage point."""
-        statuses = [objective.status(now_ms) for objective in self.health_objectives]
+    def status(self, now_ms: int) -> ExpectationStatus:
+        """Return the current health, which is the worst status of any expectation at any vantage point."""
+        statuses = [expectation.status(now_ms) for expectation in self.health_expectations]
         if not statuses:
-            return SloStatus(None, NotProbedYet(self.probe.name))
+            return ExpectationStatus(None, NotProbedYet(self.probe.name))
         return worst_status(statuses)
 
     @property
-    def health_objectives(self) -> list[Objective]:
-        """The objectives of all vantage points that track the health in the present phase."""
-        return [objective for objectives in self._health.values() for objective in objectives]
+    def health_expectations(self) -> list[Expectation]:
+        """The expectations of all vantage points that track the health in the present phase."""
+        return [expectation for expectations in self._health.values() for expectation in expectations]
 
     def periodicity(self, faults_ended_ms: int) -> Periodicity | None:
         """Return the periodic pattern of the outages, given that the last fault ended at `faults_ended_ms`.
@@ -171,8 +173,8 @@ class ProbeSeries(ABC):
 
     @property
     def allowed_share(self) -> float:
-        """The highest share of bad requests that any of the objectives allows."""
-        return max(objective.allowed_share for objective in self._new_objectives())
+        """The highest share of bad requests that any of the expectations allows."""
+        return max(expectation.allowed_share for expectation in self._new_expectations())
 
     def measurements_between(self, since_ms: int, until_ms: int) -> list[Measurement]:
         """Return the recent measurements of completed requests that overlap a period (see `_worst_of_each`)."""
@@ -191,44 +193,46 @@ class ProbeSeries(ABC):
         return [measurement for measurement in baseline if measurement.end_ms <= self._first_fault_ms]
 
     def baseline_failure(self) -> FailingBeforeFaults | None:
-        """Return the evidence that the probe was missing its objective when the first fault began, or None.
+        """Return the evidence that the probe was missing its expectation when the first fault began, or None.
 
         This is possible only for a probe that does not apply before the faults, since any other one delays them.
         """
         if ProbePhase.BEFORE in self.probe.during:
             return None
         for baseline in self._baseline.values():
-            for index, objective in enumerate(self._new_objectives()):
+            for index, expectation in enumerate(self._new_expectations()):
                 for measurements in baseline:
                     if measurements[index].end_ms <= self._first_fault_ms:
-                        objective.observe(measurements[index])
-                stats = objective.reported_stats
-                has_too_many_errors = stats.bad > max(1, objective.allowed_share * stats.total)
-                if has_too_many_errors and not objective.status(self._first_fault_ms).holds:
+                        expectation.observe(measurements[index])
+                stats = expectation.reported_stats
+                has_too_many_errors = stats.bad > max(1, expectation.allowed_share * stats.total)
+                if has_too_many_errors and not expectation.status(self._first_fault_ms).holds:
                     return FailingBeforeFaults(self.probe.name, round(stats.total), round(stats.bad))
         return None
 
-    def objectives_in(self, window: FaultWindow) -> list[Objective]:
-        """Return the objectives of all vantage points in a window, or new ones if the window has no measurements."""
-        matching = (objectives for (key, _), objectives in self._by_window.items() if key == window.key)
-        return [objective for objectives in matching for objective in objectives] or self._new_objectives()
+    def expectations_in(self, window: FaultWindow) -> list[Expectation]:
+        """Return the expectations of all vantage points in a window, or new ones if the window has no measurements."""
+        matching = (expectations for (key, _), expectations in self._by_window.items() if key == window.key)
+        return [expectation for expectations in matching for expectation in expectations] or self._new_expectations()
 
-    def replay(self, window: FaultWindow) -> list[Objective]:
-        """Evaluate the recent measurements in a window that was not passed to `update`, and return its objectives."""
-        by_window: ObjectivesByWindow = {}
+    def replay(self, window: FaultWindow) -> list[Expectation]:
+        """Evaluate the recent measurements in a window that was not passed to `update`, and return its expectations."""
+        by_window: ExpectationsByWindow = {}
         for vantage, measurements in self._recent:
             self._assign_to_window(by_window, window, vantage, measurements)
-        return [objective for objectives in by_window.values() for objective in objectives] or self._new_objectives()
+        return [
+            expectation for expectations in by_window.values() for expectation in expectations
+        ] or self._new_expectations()
 
     def retain_windows(self, windows: Iterable[FaultWindow]) -> None:
-        """Keep the objectives of these windows, and discard those of windows that are already evaluated."""
+        """Keep the expectations of these windows, and discard those of windows that are already evaluated."""
         keys = {window.key for window in windows}
         self._by_window = {
-            (key, vantage): objectives for (key, vantage), objectives in self._by_window.items() if key in keys
+            (key, vantage): expectations for (key, vantage), expectations in self._by_window.items() if key in keys
         }
 
     def _record(self, vantage: Vantage, measurements: tuple[Measurement, ...], windows: Iterable[FaultWindow]) -> None:
-        """Record the measurements of one sample. There is one measurement for each objective."""
+        """Record the measurements of one sample. There is one measurement for each expectation."""
         begin_ms = measurements[0].begin_ms
         self._recent.append((vantage, measurements))
         if begin_ms < self._first_fault_ms:
@@ -245,12 +249,12 @@ class ProbeSeries(ABC):
 
     def _assign_to_window(
         self,
-        by_window: ObjectivesByWindow,
+        by_window: ExpectationsByWindow,
         window: FaultWindow,
         vantage: Vantage,
         measurements: tuple[Measurement, ...],
     ) -> None:
-        """Pass each measurement to the window's corresponding objective, if the measurement belongs to the window."""
+        """Pass each measurement to the window's corresponding expectation, if the measurement belongs to the window."""
         for index, measurement in enumerate(measurements):
             interval = window.interval_for(measurement.begin_ms, measurement.end_ms, good=not measurement.bad)
             # A good response proves nothing if its request was sent before the fault, so estimate the earliest send
@@ -258,7 +262,7 @@ class ProbeSeries(ABC):
             answered_ms = measurement.begin_ms if measurement.slowest_ms > 1000 else measurement.end_ms
             sent_ms = answered_ms - measurement.slowest_ms
             if interval and (measurement.bad or sent_ms >= interval[0]):
-                self._get_or_create_objectives(by_window, window, vantage)[index].observe(measurement, interval)
+                self._get_or_create_expectations(by_window, window, vantage)[index].observe(measurement, interval)
             elif measurement.bad:
                 # The fault may have begun partway through this second. If so, attribute all the second's errors to the
                 # fault, but only the share of its requests that corresponds to the time after the fault began.
@@ -266,31 +270,31 @@ class ProbeSeries(ABC):
                 if interval := window.interval_for(min(measurement.end_ms, second_end_ms) - 1, 0, good=False):
                     prorated_total = round(measurement.total * (second_end_ms - interval[0]) / 1000)
                     prorated = measurement._replace(total=max(measurement.bad, prorated_total), carried_over=0)
-                    self._get_or_create_objectives(by_window, window, vantage)[index].observe_partial(prorated)
+                    self._get_or_create_expectations(by_window, window, vantage)[index].observe_partial(prorated)
 
-    def _get_or_create_objectives(
-        self, by_window: ObjectivesByWindow, window: FaultWindow, vantage: Vantage
-    ) -> list[Objective]:
+    def _get_or_create_expectations(
+        self, by_window: ExpectationsByWindow, window: FaultWindow, vantage: Vantage
+    ) -> list[Expectation]:
         key = (window.key, vantage)
-        return by_window.get(key) or by_window.setdefault(key, self._objectives_with_baseline(vantage))
+        return by_window.get(key) or by_window.setdefault(key, self._expectations_with_baseline(vantage))
 
     def _update_health(self, vantage: Vantage, measurements: tuple[Measurement, ...]) -> None:
         if measurements[0].begin_ms >= self._phase_start_ms:
             if vantage not in self._health:
-                self._health[vantage] = self._objectives_with_baseline(vantage)
-            for objective, measurement in zip(self._health[vantage], measurements, strict=True):
-                objective.observe(measurement)
+                self._health[vantage] = self._expectations_with_baseline(vantage)
+            for expectation, measurement in zip(self._health[vantage], measurements, strict=True):
+                expectation.observe(measurement)
 
-    def _objectives_with_baseline(self, vantage: Vantage) -> list[Objective]:
-        """Return new objectives, initialized with the baseline measurements if the first fault has begun."""
-        objectives = self._new_objectives()
+    def _expectations_with_baseline(self, vantage: Vantage) -> list[Expectation]:
+        """Return new expectations, initialized with the baseline measurements if the first fault has begun."""
+        expectations = self._new_expectations()
         if self._first_fault_ms < MAX_INT64:
             candidates = self._baseline.get(vantage, ())
             baseline = [measurements for measurements in candidates if measurements[0].begin_ms < self._first_fault_ms]
-            for index, objective in enumerate(objectives):
-                of_objective = (measurements[index] for measurements in baseline)
-                objective.set_baseline([each for each in of_objective if not self._counts_for_fault(each)])
-        return objectives
+            for index, expectation in enumerate(expectations):
+                of_expectation = (measurements[index] for measurements in baseline)
+                expectation.set_baseline([each for each in of_expectation if not self._counts_for_fault(each)])
+        return expectations
 
     def _counts_for_fault(self, measurement: Measurement) -> bool:
         """Return whether `_assign_to_window` blames the first fault for some errors, so that they cannot excuse it."""
@@ -300,8 +304,8 @@ class ProbeSeries(ABC):
 class PolledSeries(ProbeSeries):
     """The series of a probe that nodes run periodically, one request at a time."""
 
-    def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
-        super().__init__(probe, new_objectives)
+    def __init__(self, probe: ResolvedProbe, new_expectations: ExpectationFactory) -> None:
+        super().__init__(probe, new_expectations)
         self._buffered: list[tuple[Vantage, Measurement, bool]] = []
         """The vantage point and measurement of each unprocessed check, and whether it is an extra check."""
         self._failed_extra_checks_ms: deque[int] = deque(maxlen=_MAX_RESPONSE_TIMES)
@@ -370,8 +374,8 @@ class PolledSeries(ProbeSeries):
                 continue
             for window in windows:
                 if window.interval_for(measurement.begin_ms, measurement.end_ms, good=not measurement.bad):
-                    (objective,) = self._get_or_create_objectives(self._by_window, window, vantage)
-                    objective.observe_extra(measurement)
+                    (expectation,) = self._get_or_create_expectations(self._by_window, window, vantage)
+                    expectation.observe_extra(measurement)
 
     def unobservable_reason(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
         probe = self.probe
@@ -405,8 +409,8 @@ class TrafficSeries(ProbeSeries):
     stalled second.
     """
 
-    def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
-        super().__init__(probe, new_objectives)
+    def __init__(self, probe: ResolvedProbe, new_expectations: ExpectationFactory) -> None:
+        super().__init__(probe, new_expectations)
         self._unprocessed: dict[int, ProbeSample] = {}
         """The sum of the samples of all nodes, for each second that is not processed yet."""
         self._stalled_seconds: list[int] = []
@@ -443,15 +447,15 @@ class TrafficSeries(ProbeSeries):
         # A stall counts as an outage once it is longer than both the tolerated outage and any response so far.
         stall_limit_ms = max(self._slowest_response_ms, 1000 * self.probe.max_outage_seconds)
         if now_ms - until_ms >= _STALL_WAIT_MS and len(self._stalled_seconds) * 1000 > stall_limit_ms:
-            self._resolve_stalled_seconds((_FAILED_REQUEST,) * len(self._new_objectives()), windows)
+            self._resolve_stalled_seconds((_FAILED_REQUEST,) * len(self._new_expectations()), windows)
         if now_ms - until_ms >= _STRAGGLER_TIMEOUT_MS:
             for window in windows:
                 if window.end_ms == until_ms and (abandoned := self._stragglers.give_up(window)):
                     failures = Measurement(
                         until_ms, now_ms, abandoned, abandoned, failed=abandoned, carried_over=abandoned
                     )
-                    for objective in self._get_or_create_objectives(self._by_window, window, None):
-                        objective.observe_partial(failures)
+                    for expectation in self._get_or_create_expectations(self._by_window, window, None):
+                        expectation.observe_partial(failures)
 
     def unobservable_reason(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
         quiet_since_ms = max(self._last_traffic_ms, self._first_sample_ms, self._phase_start_ms)
@@ -467,21 +471,21 @@ class TrafficSeries(ProbeSeries):
             bool(self._stalled_seconds) and now_ms - window.end_ms < _STALL_WAIT_MS
         )
 
-    def status(self, now_ms: int) -> SloStatus:
+    def status(self, now_ms: int) -> ExpectationStatus:
         """Return the current health. Stalled seconds or unprocessed errors turn a healthy status into undecided."""
         status = super().status(now_ms)
         if self._stalled_seconds and status.holds is not False:
-            return SloStatus(None, RequestsHanging(self.probe.name, len(self._stalled_seconds)))
+            return ExpectationStatus(None, RequestsHanging(self.probe.name, len(self._stalled_seconds)))
         if status.holds and self._has_unprocessed_errors():
-            return SloStatus(None, LatestRequestsFailed(self.probe.name))
+            return ExpectationStatus(None, LatestRequestsFailed(self.probe.name))
         return status
 
     def _has_unprocessed_errors(self) -> bool:
-        """Return whether an unprocessed second already has a higher share of bad requests than an objective allows."""
+        """Return whether an unprocessed second already has more bad requests than an expectation allows."""
         return any(
-            bad > objective.allowed_share * total
+            bad > expectation.allowed_share * total
             for sample in self._unprocessed.values()
-            for objective, (total, bad) in zip(self.health_objectives, sample.counts, strict=False)
+            for expectation, (total, bad) in zip(self.health_expectations, sample.counts, strict=False)
         )
 
     def _process_second(self, second: int, sample: ProbeSample, windows: Sequence[FaultWindow]) -> None:
@@ -496,10 +500,10 @@ class TrafficSeries(ProbeSeries):
         self.bad += status_change.certain
         for window, ended_stragglers, max_bad in self._stragglers.observe(end_ms, sample, windows):
             failed = min(sample.failed, max_bad)
-            for objective, (_, bad) in zip(
-                self._get_or_create_objectives(self._by_window, window, None), sample.counts, strict=True
+            for expectation, (_, bad) in zip(
+                self._get_or_create_expectations(self._by_window, window, None), sample.counts, strict=True
             ):
-                objective.observe_partial(
+                expectation.observe_partial(
                     Measurement(
                         begin_ms,
                         end_ms,
@@ -547,7 +551,7 @@ class TrafficSeries(ProbeSeries):
     def _resolve_stalled_seconds(self, outcomes: tuple[Measurement, ...], windows: Sequence[FaultWindow]) -> None:
         """Record the stalled seconds as good or bad, now that it is known how their requests ended.
 
-        `outcomes` has one measurement per objective. The seconds are good for an objective if at least half of the
+        `outcomes` has one measurement per expectation. The seconds are good for an expectation if at least half of the
         requests in its measurement were good (`is_served`).
         """
         stalled_seconds = self._stalled_seconds

@@ -3,8 +3,8 @@
 A service has recovered if all probes are healthy again within `recoveryTimeoutSeconds`, and remain healthy for
 `CONFIRMATION_SECONDS`. After a one-shot fault, such as a killed process, the length of the outage is checked as well.
 
-A *breach* is proof that the service violated an objective. A run of a one-shot fault lasts until the target is serving
-again, or until the run times out.
+A *breach* is proof that the service violated an expectation. A run of a one-shot fault lasts until the target is
+serving again, or until the run times out.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from raftchaos.experiments.evaluation.expectations import ExpectationStatus
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
-from raftchaos.experiments.evaluation.slo import SloStatus
 from raftchaos.experiments.evaluation.window_stats import MIN_HEALTHY_STREAK
 from raftchaos.experiments.evaluation.windows import FaultWindow, window_since
 from raftchaos.experiments.reasons.steady_state import (
@@ -73,15 +73,17 @@ def confirmation_seconds(task: Task) -> float:
     return _SERVICE_CONFIRMATION_SECONDS if has_only_service_probes else CONFIRMATION_SECONDS
 
 
-def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: list[SloStatus]) -> RecoveryEvaluation:
+def evaluate_recovery(
+    now_ms: int, task: Task, faults_ended_ms: int, statuses: list[ExpectationStatus]
+) -> RecoveryEvaluation:
     """Return whether the service recovered in time and has stayed healthy for long enough.
 
     Args:
         now_ms: The current time.
         task: The task.
         faults_ended_ms: The time at which the last fault ended.
-        statuses: The current status of each probe that applies after the faults. `SloStatus.holds` is True if the
-            probe's objectives are met, False if they are breached, and None if that is undecided.
+        statuses: The current status of each probe that applies after the faults. `ExpectationStatus.holds` is True if
+            the probe's expectations are met, False if they are breached, and None if that is undecided.
     """
     limit_seconds = task.orchestration.recovery_timeout_seconds
     if not statuses:
@@ -96,7 +98,7 @@ def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: l
         )
         if now_ms - faults_ended_ms <= (limit_seconds + confirmation_seconds(task) + extra_wait_seconds) * 1000:
             return RecoveryEvaluation(is_decided=False)
-        assert worst_status.observation is not None  # `observation` is None only if the objectives are met.
+        assert worst_status.observation is not None  # `observation` is None only if the expectations are met.
         if breached_statuses:
             return RecoveryEvaluation(
                 is_decided=True,
@@ -146,12 +148,12 @@ def evaluate_one_shot_recovery(
     if last_run is None or steps[last_run.id.step].runs_full_duration or last_run.survival is Survival.BROKE:
         return None
     step_name = steps[last_run.id.step].name
-    objectives = [objective for series in probe_series for objective in series.objectives_in(window)]
+    expectations = [expectation for series in probe_series for expectation in series.expectations_in(window)]
     overlaps_later_step = any(
         run.ended_ms > last_run.ended_ms and steps[run.id.step].runs_full_duration for run in runs
     )
-    for objective in objectives:
-        outage = objective.outage_breach(now_ms)
+    for expectation in expectations:
+        outage = expectation.outage_breach(now_ms)
         if outage and overlaps_later_step:
             return RecoveryEvaluation(
                 is_decided=True, inconclusive=AfterOneShotFault(step_name, outage, overlaps_later_step=True)
@@ -160,30 +162,32 @@ def evaluate_one_shot_recovery(
             return RecoveryEvaluation(
                 is_decided=True,
                 breach=AfterOneShotFault(step_name, outage),
-                breach_interval=objective.breach_interval(now_ms),
+                breach_interval=expectation.breach_interval(now_ms),
             )
 
     if task.evaluation.inconclusive_reason:
         # The task is already inconclusive, and later steps may still prove a breach.
         return None
-    for objective in objectives:
-        if possible_outage := objective.possible_outage_breach(now_ms):
+    for expectation in expectations:
+        if possible_outage := expectation.possible_outage_breach(now_ms):
             return RecoveryEvaluation(is_decided=True, inconclusive=AfterOneShotFault(step_name, possible_outage))
 
     # If the run timed out before its target was serving again, the fault may have lasted until the last failed or slow
     # request.
-    last_bad_ms = max((objective.stats.last_bad_ms for objective in objectives), default=0)
+    last_bad_ms = max((expectation.stats.last_bad_ms for expectation in expectations), default=0)
     timed_out = last_run.ended_ms - last_run.active_ms >= 1000 * last_run.duration_seconds - _RUN_DURATION_TOLERANCE_MS
     if timed_out and last_bad_ms >= last_run.ended_ms:
         extended_window = window_since(last_run.active_ms, last_bad_ms + 1)
-        replayed_objectives = [objective for series in probe_series for objective in series.replay(extended_window)]
-        for objective in replayed_objectives:
-            if error_evidence := objective.possible_error_breach():
+        replayed_expectations = [
+            expectation for series in probe_series for expectation in series.replay(extended_window)
+        ]
+        for expectation in replayed_expectations:
+            if error_evidence := expectation.possible_error_breach():
                 return RecoveryEvaluation(is_decided=True, inconclusive=TargetNotBack(step_name, error_evidence))
     return None
 
 
-def decision_timeout_seconds(task: Task, statuses: Sequence[SloStatus]) -> float:
+def decision_timeout_seconds(task: Task, statuses: Sequence[ExpectationStatus]) -> float:
     """Return how long to wait for undecided statuses before the result counts as inconclusive."""
     lag_seconds = max((status.lag_ms for status in statuses), default=0) / 1000
     if any(status.needs_more_samples for status in statuses):

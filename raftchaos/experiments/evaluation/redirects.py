@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 
 from raftchaos.common import limits
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.evaluation.expectations import worst_status
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
 from raftchaos.experiments.evaluation.recovery import confirmation_seconds, evaluate_recovery
-from raftchaos.experiments.evaluation.slo import worst_status
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.redirect import (
     HealthyOnlyWithoutRedirect,

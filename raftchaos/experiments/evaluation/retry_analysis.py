@@ -13,8 +13,8 @@ from math import ceil
 from statistics import mean, median
 from typing import Final, NamedTuple
 
+from raftchaos.experiments.evaluation.expectations import ExpectationStatus
 from raftchaos.experiments.evaluation.samples import ProbeSample
-from raftchaos.experiments.evaluation.slo import SloStatus
 from raftchaos.experiments.reasons.assertions import (
     AssertionReason,
     BaselineRateTooLow,
@@ -104,7 +104,7 @@ class RequestRateSeries:
             other_requests, other_connections = self._counts_by_second.get(second, (0, 0))
             self._counts_by_second[second] = (other_requests + requests, other_connections + connections)
 
-    def baseline_status(self, now_ms: int, waiting_since_ms: int) -> SloStatus:
+    def baseline_status(self, now_ms: int, waiting_since_ms: int) -> ExpectationStatus:
         """Return whether the baseline is sufficient for the first fault to begin.
 
         The result is undecided while the baseline is too small. It becomes negative once `_BASELINE_TIMEOUT_MS` has
@@ -112,8 +112,8 @@ class RequestRateSeries:
         """
         shortage = self._baseline_shortage(self._baseline_rates(FaultPeriod(((now_ms, now_ms),))))
         if shortage and now_ms - waiting_since_ms > _BASELINE_TIMEOUT_MS:
-            return SloStatus(False, shortage, is_measurable=False)
-        return SloStatus(None, shortage) if shortage else SloStatus(True)
+            return ExpectationStatus(False, shortage, is_measurable=False)
+        return ExpectationStatus(None, shortage) if shortage else ExpectationStatus(True)
 
     def evaluate_amplification(self, period: FaultPeriod, max_factor: float) -> AssertionFinding:
         """Evaluate whether the request rate under the faults stayed below `max_factor` times the baseline."""

@@ -91,9 +91,9 @@ class ProbeSample(Record, frozen=True, array_like=True, gc=False):
     at_ms: Count
     """The time at which the probe started or, for traffic, the end of the second, on the replicated log's clock."""
     counts: tuple[tuple[Count, Count], ...]
-    """One pair (total requests, bad requests) for each objective of the probe.
+    """One pair (total requests, bad requests) for each expectation of the probe.
 
-    A request is *bad* if it failed or was too slow for the objective. A single execution has (1, 0) if it passed,
+    A request is *bad* if it failed or was too slow for the expectation. A single execution has (1, 0) if it passed,
     (1, 1) if it failed, and (0, 0) if it could not be run.
     """
     failure: ProbeFailure | None = None
@@ -105,7 +105,7 @@ class ProbeSample(Record, frozen=True, array_like=True, gc=False):
     pending_requests: PendingRequests = _NO_PENDING_REQUESTS
     """For traffic, the requests that were still pending at the end of the second."""
     failed: Count = 0
-    """For traffic, the number of failed requests, regardless of the objectives."""
+    """For traffic, the number of failed requests, regardless of the expectations."""
     write_audit: WriteAuditStatus | None = None
     """For a write audit (the check that confirmed writes can still be read), the audit's current status."""
     response_shapes: ResponseBaseline | None = None

@@ -1,7 +1,7 @@
 """An anytime-valid sequential test of whether a service exceeds its allowed share of bad (failed or slow) requests.
 
 The method is *testing by betting* (Shafer, "Testing by betting", 2021). The null hypothesis is that the service meets
-its objective, such as "at most 1% of the requests fail". The test starts with a capital of 1 and repeatedly bets part
+its expectation, such as "at most 1% of the requests fail". The test starts with a capital of 1 and repeatedly bets part
 of it against the null hypothesis. If the hypothesis is true, no bet has a positive expected return, so the capital is
 an *e-value*: the probability that it ever reaches 1/alpha is at most alpha (Ville's inequality; Ville, "Étude critique
 de la notion de collectif", 1939).
@@ -23,7 +23,7 @@ from typing import Final
 from raftchaos.probes.spec.resolved import DEFAULT_MAX_OUTAGE_SECONDS
 
 ALPHA: Final = 0.01
-"""The significance level: the probability of ever reporting a breach of an objective that is met."""
+"""The significance level: the probability of ever reporting a breach of an expectation that is met."""
 BET_FRACTIONS: Final = (0.05, 0.3, 0.9)
 """For each block bettor, the fraction of its capital that it bets on a block.
 
@@ -46,7 +46,7 @@ With a larger part, a single tolerated burst of failures could be reported as a 
 
 
 class SequentialBreachTest:
-    """A sequential test of the null hypothesis that a service meets its objective under a fault.
+    """A sequential test of the null hypothesis that a service meets its expectation under a fault.
 
     The payoff of a second is `weight * (bad_share / allowed_share - 1)`, where the weight is below 1 if the second has
     few requests. The e-value is the sum of three kinds of capital.
@@ -65,7 +65,7 @@ class SequentialBreachTest:
         """Start a test.
 
         Args:
-            allowed_share: The share of bad requests that the objective allows, strictly between 0 and 1.
+            allowed_share: The share of bad requests that the expectation allows, strictly between 0 and 1.
             alpha: The significance level.
             burst_seconds: The length of a burst of failures that is tolerated.
         """

@@ -15,15 +15,15 @@ from raftchaos.experiments.evaluation.alert_series import AlertSeries
 from raftchaos.experiments.evaluation.assertions.evaluator import AssertionEvaluator
 from raftchaos.experiments.evaluation.baseline.responses import BaselineCollector
 from raftchaos.experiments.evaluation.causes.confounders import find_kubelet_probes_hit
+from raftchaos.experiments.evaluation.expectations import Expectation, expectations_for
 from raftchaos.experiments.evaluation.exposure import exposures, first_unreplaced_target
 from raftchaos.experiments.evaluation.metric_series import MetricSeries
-from raftchaos.experiments.evaluation.probe_series import ObjectiveFactory, PolledSeries, ProbeSeries, TrafficSeries
+from raftchaos.experiments.evaluation.probe_series import ExpectationFactory, PolledSeries, ProbeSeries, TrafficSeries
 from raftchaos.experiments.evaluation.reach import ReachAnalysis, ReachEvaluator
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS, slowest_probe_seconds
 from raftchaos.experiments.evaluation.samples import ProbeSource, TaskSample
 from raftchaos.experiments.evaluation.sequential_test import ALPHA
 from raftchaos.experiments.evaluation.service.series import ServiceSeries
-from raftchaos.experiments.evaluation.slo import Objective, objectives_for
 from raftchaos.experiments.evaluation.windows import FaultWindow, last_fault_ms, window_since, window_since_one_shot
 from raftchaos.experiments.reasons.observations import Observation
 from raftchaos.experiments.reasons.steady_state import (
@@ -114,21 +114,21 @@ class TaskMonitor:
         """Begin the baseline, and forget any earlier results of the probes."""
         self.baseline_since_ms = task.baseline_since_ms
         self.probe_series: list[ProbeSeries] = [
-            self.service_series.get(index) or _series_for(probe, self._objective_factory(probe))
+            self.service_series.get(index) or _series_for(probe, self._expectation_factory(probe))
             for index, probe in enumerate(task.probes)
         ]
         self.baselines = BaselineCollector(task.orchestration)
         self.phase_and_start = current_phase(task, ())
         self.first_fault_ms = MAX_INT64
 
-    def _objective_factory(self, probe: ResolvedProbe) -> ObjectiveFactory:
-        return partial(objectives_for, probe, self._allowed_error_shares.get(probe.name), self._alpha)
+    def _expectation_factory(self, probe: ResolvedProbe) -> ExpectationFactory:
+        return partial(expectations_for, probe, self._allowed_error_shares.get(probe.name), self._alpha)
 
     def adopt_timeouts(self, task: Task) -> None:
         """Evaluate later windows with the timeouts that the task's probes have derived from the baseline."""
         for series, probe in zip(self.probe_series, task.probes, strict=True):
             if probe.timeout_seconds != series.probe.timeout_seconds:
-                series.replace_probe(probe, self._objective_factory(probe))
+                series.replace_probe(probe, self._expectation_factory(probe))
 
     def on_sample(self, now_ms: int, node: str, task_sample: TaskSample) -> None:
         """Pass a sample to the parts of the evaluation that use it."""
@@ -181,39 +181,41 @@ class WindowEvidence:
         self._window = window
         self._now_ms = now_ms
         self._probe_series = monitor.series_in_phase(ProbePhase.CHAOS)
-        self._objectives = [objective for series in self._probe_series for objective in series.objectives_in(window)]
+        self._expectations = [
+            expectation for series in self._probe_series for expectation in series.expectations_in(window)
+        ]
         self._views = {
-            objective: view
+            expectation: view
             for view in window.pulse_views
             for series in self._probe_series
-            for objective in series.objectives_in(view)
+            for expectation in series.expectations_in(view)
         }
-        self._aftermath_objectives: list[Objective] = []
+        self._aftermath_expectations: list[Expectation] = []
         for series in self._probe_series:
             if with_aftermath := window.with_aftermath(int(1000 * series.probe.max_outage_seconds)):
-                self._aftermath_objectives += series.replay(with_aftermath)
+                self._aftermath_expectations += series.replay(with_aftermath)
         self._view_window = PulseWindow.BETWEEN_PULSES if window.pulse else PulseWindow.WITHIN_PULSES
         self._outage_continues = any(
-            objective.stats.current_outage(now_ms).measurements for objective in self._objectives
+            expectation.stats.current_outage(now_ms).measurements for expectation in self._expectations
         )
 
-    def breaches(self, task: Task) -> Iterator[tuple[Objective, Observation, PulseWindow | None]]:
-        """Yield each objective that is certainly breached.
+    def breaches(self, task: Task) -> Iterator[tuple[Expectation, Observation, PulseWindow | None]]:
+        """Yield each expectation that is certainly breached.
 
-        The objective comes with the evidence and, if a pulse view showed the breach, the kind of that view.
+        The expectation comes with the evidence and, if a pulse view showed the breach, the kind of that view.
         """
         window = self._window
         step = task.orchestration.steps[window.step_scope.step_index]
         has_constant_faults = not (window.is_one_shot or window.pulse_views or step.affects_calls_unevenly)
-        for objective in [*self._objectives, *self._views]:
-            breach = objective.breach(self._now_ms, has_ended=window.has_ended)
+        for expectation in [*self._expectations, *self._views]:
+            breach = expectation.breach(self._now_ms, has_ended=window.has_ended)
             if breach is None and has_constant_faults:
-                breach = objective.blocked_probe_breach(window)
+                breach = expectation.blocked_probe_breach(window)
             if breach:
-                yield objective, breach, self._view_window if objective in self._views else None
-        for objective in self._aftermath_objectives:
-            if breach := objective.breach(self._now_ms, has_ended=window.has_ended):
-                yield objective, breach, None
+                yield expectation, breach, self._view_window if expectation in self._views else None
+        for expectation in self._aftermath_expectations:
+            if breach := expectation.breach(self._now_ms, has_ended=window.has_ended):
+                yield expectation, breach, None
 
     def inconclusive_reason(self, task: Task) -> DuringFaults | TargetLost | None:
         """Return why the service is not certain to have survived the window, which has ended, or None if it is."""
@@ -230,16 +232,16 @@ class WindowEvidence:
         window = self._window
         yield from self._blind_spots()
         window_ms = window.active_duration_ms(window.end_ms)
-        for objective in self._objectives:
-            if reason := objective.inconclusive_reason(self._now_ms, window_ms, is_one_shot=window.is_one_shot):
+        for expectation in self._expectations:
+            if reason := expectation.inconclusive_reason(self._now_ms, window_ms, is_one_shot=window.is_one_shot):
                 yield reason, None
-        for objective, view in self._views.items():
-            if window.pulse or objective.stats.bad:
+        for expectation, view in self._views.items():
+            if window.pulse or expectation.stats.bad:
                 view_ms = min(window_ms, view.active_duration_ms(window.end_ms))
-                if reason := objective.inconclusive_reason(self._now_ms, view_ms, is_one_shot=False):
+                if reason := expectation.inconclusive_reason(self._now_ms, view_ms, is_one_shot=False):
                     yield reason, self._view_window
-        for objective in self._aftermath_objectives:
-            if reason := objective.possible_outage_breach(self._now_ms, is_one_shot=False):
+        for expectation in self._aftermath_expectations:
+            if reason := expectation.possible_outage_breach(self._now_ms, is_one_shot=False):
                 yield reason, None
         if window.is_one_shot:
             yield from self._reasons_while_targets_were_down(window_ms)
@@ -248,10 +250,10 @@ class WindowEvidence:
         """Evaluate, as a window of its own, the time during which the target of a one-shot fault was down."""
         window = self._window
         for series in self._probe_series:
-            for objective in series.replay(window.until_targets_returned):
-                if window_ms < objective.tolerated_outage_ms:
+            for expectation in series.replay(window.until_targets_returned):
+                if window_ms < expectation.tolerated_outage_ms:
                     continue
-                if reason := objective.inconclusive_reason(window.end_ms, window_ms, is_one_shot=True):
+                if reason := expectation.inconclusive_reason(window.end_ms, window_ms, is_one_shot=True):
                     yield reason, None
 
     def _blind_spots(self) -> Iterator[tuple[Observation, None]]:
@@ -280,12 +282,12 @@ class WindowEvidence:
         if (
             is_inconclusive
             or self._outage_continues
-            or not all(objective.stats.streak_length for objective in self._objectives)
+            or not all(expectation.stats.streak_length for expectation in self._expectations)
         ):
             # The outage might still be in progress, and its length decides the outcome.
             return task.orchestration.recovery_timeout_seconds
         has_few_measurements = any(
-            objective.stats.measurements < _MIN_ONE_SHOT_MEASUREMENTS for objective in self._objectives
+            expectation.stats.measurements < _MIN_ONE_SHOT_MEASUREMENTS for expectation in self._expectations
         )
         seconds = slowest_sample_seconds if has_few_measurements else 0.0
         if not self._monitor.series_in_phase(ProbePhase.AFTER):
@@ -295,21 +297,23 @@ class WindowEvidence:
 
 
 def counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> CountsDuringFaults:
-    """Return the counts of a probe in a window, taken from the objective and probing node with the most errors."""
-    objectives = series.objectives_in(window)
-    if not objectives:
+    """Return the counts of a probe in a window, taken from the expectation and probing node with the most errors."""
+    expectations = series.expectations_in(window)
+    if not expectations:
         return CountsDuringFaults()
-    worst = max(objectives, key=lambda objective: (objective.reported_stats.bad, objective.reported_stats.total))
+    worst = max(
+        expectations, key=lambda expectation: (expectation.reported_stats.bad, expectation.reported_stats.total)
+    )
     stats = worst.reported_stats
     return CountsDuringFaults(int(stats.total), int(stats.bad), worst.reported_outage_ms(now_ms))
 
 
-def _series_for(probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> ProbeSeries:
+def _series_for(probe: ResolvedProbe, new_expectations: ExpectationFactory) -> ProbeSeries:
     """Return an empty series of the kind that the probe needs."""
     if probe.type == traffic.PROBE.type:
-        return TrafficSeries(probe, new_objectives)
+        return TrafficSeries(probe, new_expectations)
     if probe.type == prometheus.PROBE.type:
-        return MetricSeries(probe, new_objectives)
+        return MetricSeries(probe, new_expectations)
     if probe.type == alert.PROBE.type:
-        return AlertSeries(probe, new_objectives)
-    return PolledSeries(probe, new_objectives)
+        return AlertSeries(probe, new_expectations)
+    return PolledSeries(probe, new_expectations)

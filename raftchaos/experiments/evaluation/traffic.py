@@ -4,7 +4,7 @@ A task's *loads* are streams of requests that raftchaos generates. A *fault wind
 faults were active. The module has three parts:
 
 - `sample_from_bucket` runs on each node, and turns one second of traffic into a sample for a traffic probe. The sample
-  has a pair (total, bad) for each objective, in the order `maxErrorRate`, `latency`, `minRequestsPerSecond`.
+  has a pair (total, bad) for each expectation, in the order `maxErrorRate`, `latency`, `minRequestsPerSecond`.
 - `ClientTraffic` is the leader's record of all requests. It describes what clients experienced in a task that has no
   probes, and shows when their connection pools have recovered.
 - `StragglerTracker` estimates the *stragglers*: requests that were sent under a fault and end after it. An exact count
@@ -139,7 +139,7 @@ def summarize_clients(
 
 
 class TrafficProbe(NamedTuple):
-    """The parsed parameters and objectives of a probe of the type `traffic`."""
+    """The parsed parameters and expectations of a probe of the type `traffic`."""
 
     parameters: TrafficParameters
     expect: TrafficExpected
@@ -149,7 +149,7 @@ class TrafficProbe(NamedTuple):
         """Parse a probe from an experiment document.
 
         Raises:
-            ValueError: The parameters or the objectives are invalid.
+            ValueError: The parameters or the expectations are invalid.
         """
         return cls(from_plain(probe.parameters, TrafficParameters), from_plain(probe.expect, TrafficExpected))
 
@@ -166,7 +166,7 @@ def sample_from_bucket(at_ms: int, bucket: bytes, probe: TrafficProbe) -> ProbeS
     slowest_ms = int(traffic.latencies.quantile(1.0)) if traffic.answered else 0
     return ProbeSample(
         at_ms,
-        _counts_per_objective(traffic, probe.expect),
+        _counts_per_expectation(traffic, probe.expect),
         pending_requests=traffic.waiting,
         duration_ms=slowest_ms,
         failed=traffic.errors,
@@ -179,8 +179,8 @@ def _matching_totals(bucket: bytes, parameters: TrafficParameters) -> RequestTot
     return decode_totals(bucket, endpoint, parameters.proxy)
 
 
-def _counts_per_objective(traffic: RequestTotals, expect: TrafficExpected) -> tuple[tuple[int, int], ...]:
-    """Return a pair (total requests, bad requests) for each objective. A bad request failed or was too slow."""
+def _counts_per_expectation(traffic: RequestTotals, expect: TrafficExpected) -> tuple[tuple[int, int], ...]:
+    """Return a pair (total requests, bad requests) for each expectation. A bad request failed or was too slow."""
     pairs = []
     if expect.max_error_rate is not None:
         pairs.append((traffic.requests, traffic.errors))

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.evaluation.causes.confounders import find_confounder
+from raftchaos.experiments.evaluation.expectations import ExpectationStatus, worst_status
 from raftchaos.experiments.evaluation.exposure import exposures, first_unreplaced_target
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
 from raftchaos.experiments.evaluation.recovery import until_recovered_limit_ms
 from raftchaos.experiments.evaluation.service.series import ServiceSeries
-from raftchaos.experiments.evaluation.slo import SloStatus, worst_status
 from raftchaos.experiments.evaluation.task_monitor import TaskMonitor, WindowEvidence, WindowOutcome
 from raftchaos.experiments.evaluation.windows import FaultWindow
 from raftchaos.experiments.reasons.observations import Observation
@@ -81,15 +81,15 @@ def outcome_until_recovered(
     return evidence.outcome(Survival.BROKE, Confounded(finding, confounder) if confounder else finding, location)
 
 
-def _status_under(series: ProbeSeries, window: FaultWindow, until_ms: int) -> SloStatus:
+def _status_under(series: ProbeSeries, window: FaultWindow, until_ms: int) -> ExpectationStatus:
     """Return a probe's status at a time, based only on its results under the faults of a window."""
     if isinstance(series, ServiceSeries):
         return series.status_under(window, until_ms)
-    return worst_status([objective.status(until_ms) for objective in series.objectives_in(window)])
+    return worst_status([expectation.status(until_ms) for expectation in series.expectations_in(window)])
 
 
 def _evaluate_wait(
-    statuses: Sequence[SloStatus], start_ms: int, now_ms: int, limit_ms: int, *, has_ended: bool
+    statuses: Sequence[ExpectationStatus], start_ms: int, now_ms: int, limit_ms: int, *, has_ended: bool
 ) -> _WaitOutcome | None:
     """Return the outcome of the wait, or None while it goes on.
 
@@ -102,7 +102,7 @@ def _evaluate_wait(
     """
     # The faults end a little before the log says so, and are timed from a little before it records their start.
     is_time_over = now_ms - start_ms >= limit_ms - (1000 if has_ended else 0)
-    status = worst_status(statuses) if statuses else SloStatus(True)
+    status = worst_status(statuses) if statuses else ExpectationStatus(True)
     if status.holds:
         is_confirmed = now_ms - max(start_ms, status.healthy_since_ms) >= _CONFIRMATION_MS
         return _WaitOutcome(Survival.SURVIVED) if is_confirmed or is_time_over or has_ended else None

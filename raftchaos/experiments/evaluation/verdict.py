@@ -1,8 +1,8 @@
 """Derive the final status of a task, and its verdict, from its runs and the evaluation of its service.
 
 The status says whether the experiment was carried out. The verdict says what the experiment showed about the service:
-*failed* if an objective or assertion was breached, *passed* if all were met under faults that had an effect, *observed*
-if nothing was checked, and otherwise *inconclusive*.
+*failed* if an expectation or assertion was breached, *passed* if all were met under faults that had an effect,
+*observed* if nothing was checked, and otherwise *inconclusive*.
 
 A *slot* is one unit of work of a step, which may take several runs (attempts). A *fault window* is the time in which
 one step's faults were active. A *one-shot* fault, such as killing a process, is over at once.
@@ -286,7 +286,7 @@ def _pass_if_reached(evaluation: Evaluation, explanation: Explanation) -> tuple[
 
 
 def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
-    """Return the verdict of a task whose assertions all hold, but that states no objective during or after its faults.
+    """Return the verdict of a task whose assertions all hold, but that expects nothing during or after its faults.
 
     Such a task passes only if it has a write audit (`AssertionKind.AUDIT`): the service has then kept the confirmed
     writes, and the recovery check of the load has seen it accept writes again. The other assertions prove nothing,

@@ -1,8 +1,8 @@
 """Streaming statistics of one probe in one window: coverage, errors, outages, bursts and recovery.
 
 `WindowStats` consumes measurements in chronological order. It only describes them;
-`raftchaos.experiments.evaluation.slo` decides whether they meet an objective. A *window* is a period that is evaluated
-as a whole, and consists of one or more *intervals*. The module also uses these terms:
+`raftchaos.experiments.evaluation.expectations` decides whether they meet an expectation. A *window* is a period that is
+evaluated as a whole, and consists of one or more *intervals*. The module also uses these terms:
 
 A request is *bad* if it failed or was too slow, and otherwise *good*. A measurement is *served* if at least half of its
 requests were good, and *unhealthy* if its share of bad requests exceeds the allowed share.
@@ -12,13 +12,13 @@ that time. At each moment, the service was therefore working, failing or unobser
 
 An *outage* is a sequence of consecutive measurements that were not served.
 
-A *burst* is a period whose length equals the longest outage that the objective tolerates. The *worst burst* is the one
-with the most bad requests, and the objective disregards it. Errors that are scattered over the whole window also have a
-worst burst, but only by chance. A pass may therefore disregard only the *tolerated burst*: the worst burst if its
-errors are significantly concentrated, and otherwise the worst uninterrupted sequence of errors.
+A *burst* is a period whose length equals the longest outage that the expectation tolerates. The *worst burst* is the
+one with the most bad requests, and the expectation disregards it. Errors that are scattered over the whole window also
+have a worst burst, but only by chance. A pass may therefore disregard only the *tolerated burst*: the worst burst if
+its errors are significantly concentrated, and otherwise the worst uninterrupted sequence of errors.
 
-The *healthy streak* is the latest sequence of measurements that is consistent with the objective. It may contain a few
-bad requests.
+The *healthy streak* is the latest sequence of measurements that is consistent with the expectation. It may contain a
+few bad requests.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ UNBOUNDED_INTERVAL: Final = (0, MAX_INT64)
 
 
 class Measurement(NamedTuple):
-    """The result of one probe request, or of all requests of one second, with respect to one objective."""
+    """The result of one probe request, or of all requests of one second, with respect to one expectation."""
 
     begin_ms: int
     end_ms: int
@@ -235,7 +235,7 @@ class WindowStats:
         self._update_recovery(measurement)
 
     def _counts_as_served(self, measurement: Measurement) -> bool:
-        # The second condition matters for objectives that allow more than half of the requests to fail.
+        # The second condition matters for expectations that allow more than half of the requests to fail.
         return measurement.is_served or measurement.bad < self._allowed_share * measurement.total
 
     # ---- Coverage
@@ -323,7 +323,7 @@ class WindowStats:
     # ---- Healthy streak
 
     @property
-    def streak_meets_objective(self) -> bool:
+    def streak_meets_expectation(self) -> bool:
         """Whether the healthy streak is long enough, and its share of bad requests is within the allowed share."""
         return self.streak_length >= MIN_HEALTHY_STREAK and self._streak_bad <= self._allowed_share * self._streak_total
 
@@ -379,7 +379,7 @@ class WindowStats:
         self.streak_length += 1
         if (
             not self.stable_since_ms
-            and self.streak_meets_objective
+            and self.streak_meets_expectation
             and measurement.begin_ms - self.streak_start_ms >= STABLE_STREAK_MS
         ):
             self.stable_since_ms = self.streak_start_ms
@@ -397,10 +397,10 @@ class WindowStats:
     def _update_recovery(self, measurement: Measurement) -> None:
         """Update `recovered_at_ms`.
 
-        A bad request resets that time, unless the healthy streak or the window as a whole still meets the objective.
+        A bad request resets that time, unless the healthy streak or the window as a whole still meets the expectation.
         """
         is_unhealthy = (
-            measurement.bad and not self.streak_meets_objective and self.bad > self._allowed_share * self.total
+            measurement.bad and not self.streak_meets_expectation and self.bad > self._allowed_share * self.total
         )
         if is_unhealthy or self._current_outage.estimated_ms > _TIMING_TOLERANCE_MS:
             self.recovered_at_ms = 0

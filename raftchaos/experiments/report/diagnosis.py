@@ -325,7 +325,7 @@ def _diagnose_status(evidence: _Evidence, status: int, redirect: str | None) -> 
 
 
 def _diagnose_response_times(evidence: _Evidence, totals: PeriodTotals) -> Diagnosis | None:
-    """Diagnose a client that stalled or missed a latency objective, neither of which is a recorded failure."""
+    """Diagnose a client that stalled or missed a latency expectation, neither of which is a recorded failure."""
     if totals.stalled_seconds:
         return diagnoses.NoTimeout(*evidence.subject, 1000 * totals.stalled_seconds, was_answered=False)
     limit_ms = evidence.client.max_latency_ms

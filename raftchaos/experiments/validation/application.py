@@ -174,7 +174,7 @@ class _Expansion:
         load = {"name": entry["request"], **self._build_parameters(own_fields, request_index, path)}
         expect = entry.get("expect", {})
         if isinstance(expect, Mapping):
-            # A load's limits on latency and errors are objectives of its traffic probes, so they are not inherited.
+            # A load's limits on latency and errors are expectations of its traffic probes, so they are not inherited.
             source = ("requests", request_index, "expect")
             expect = self._copy(expect, (*path, "expect"), source, ("status", "headers", "body"))
         return {**load, "expect": expect} if expect else load

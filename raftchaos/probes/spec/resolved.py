@@ -100,7 +100,7 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
 
     @property
     def judges_fault_windows(self) -> bool:
-        """Whether its objectives must hold under each step. A `service` probe has rules of its own instead."""
+        """Whether its expectations must hold under each step. A `service` probe has rules of its own instead."""
         return ProbePhase.CHAOS in self.during and self.type != "service"
 
     @property

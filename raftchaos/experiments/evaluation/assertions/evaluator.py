@@ -10,9 +10,9 @@ from raftchaos.experiments.evaluation.assertions.probes import (
     evaluate_recovery,
     evaluate_success_rate,
 )
+from raftchaos.experiments.evaluation.expectations import ExpectationStatus
 from raftchaos.experiments.evaluation.retry_analysis import AssertionFinding, FaultPeriod, RequestRateSeries
 from raftchaos.experiments.evaluation.samples import AssertionSource, ProbeSource, TaskSample
-from raftchaos.experiments.evaluation.slo import SloStatus
 from raftchaos.experiments.evaluation.write_audit import WriteAuditEvaluator
 from raftchaos.experiments.state.evaluation import StoredAssertionResult, StoredProbeSummary
 from raftchaos.experiments.state.resolved import AssertionKind, ResolvedOrchestration
@@ -62,14 +62,14 @@ class AssertionEvaluator:
         """Restart the timeout for baseline data, because no requests are expected while the task is paused."""
         self._waiting_since_ms = now_ms
 
-    def baseline_statuses(self, now_ms: int) -> list[SloStatus]:
+    def baseline_statuses(self, now_ms: int) -> list[ExpectationStatus]:
         """Return whether each observed proxy and each write audit is ready for the first fault."""
         self._waiting_since_ms = self._waiting_since_ms or now_ms
         statuses = [rates.baseline_status(now_ms, self._waiting_since_ms) for rates in self._request_rates.values()]
         for audit in self._write_audits.values():
             reason, timed_out = audit.not_ready_reason(now_ms)
             if reason:
-                statuses.append(SloStatus(False if timed_out else None, reason, is_measurable=False))
+                statuses.append(ExpectationStatus(False if timed_out else None, reason, is_measurable=False))
         return statuses
 
     def awaits_first_write(self, now_ms: int) -> bool:
@@ -91,7 +91,7 @@ class AssertionEvaluator:
         period: FaultPeriod,
         nodes: Collection[str],
         probe_summaries: Collection[StoredProbeSummary],
-        recovery_statuses: Mapping[str, SloStatus],
+        recovery_statuses: Mapping[str, ExpectationStatus],
     ) -> tuple[StoredAssertionResult, ...]:
         """Return the result of each assertion, in the order in which the experiment lists them.
 

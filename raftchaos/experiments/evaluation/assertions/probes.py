@@ -5,9 +5,9 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Final
 
+from raftchaos.experiments.evaluation.expectations import ExpectationStatus
 from raftchaos.experiments.evaluation.retry_analysis import AssertionFinding, FaultPeriod
 from raftchaos.experiments.evaluation.samples import ProbeSample
-from raftchaos.experiments.evaluation.slo import SloStatus
 from raftchaos.experiments.reasons.assertions import (
     AlarmBeforeFaults,
     DetectorCouldNotRun,
@@ -44,7 +44,9 @@ def evaluate_success_rate(assertion: ResolvedAssertion, summary: StoredProbeSumm
     )
 
 
-def evaluate_recovery(assertion: ResolvedAssertion, period: FaultPeriod, status: SloStatus | None) -> AssertionFinding:
+def evaluate_recovery(
+    assertion: ResolvedAssertion, period: FaultPeriod, status: ExpectationStatus | None
+) -> AssertionFinding:
     """Evaluate whether a probe was healthy again soon enough after the faults."""
     if status is None or not (status.holds or status.is_measurable):
         return AssertionFinding(RecoveryTimeUnknown(assertion.subject))

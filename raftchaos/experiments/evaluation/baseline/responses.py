@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from heapq import nlargest
 from typing import Final
 
+from raftchaos.experiments.evaluation.expectations import ExpectationStatus
 from raftchaos.experiments.evaluation.samples import LoadSource, ProbeSample, ProbeSource, TaskSample
-from raftchaos.experiments.evaluation.slo import SloStatus
 from raftchaos.experiments.reasons.observations import NoResponseBaseline, NotProbedYet
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.probes.results.probe_failures import ProbeFailure, is_rate_limited_login
@@ -92,7 +92,7 @@ class BaselineCollector:
             case LoadSource(index) if index < len(self._loads):
                 self._loads[index].add(task_sample.sample)
 
-    def statuses(self) -> list[SloStatus]:
+    def statuses(self) -> list[ExpectationStatus]:
         """Return a status for each probe and load whose baseline does not allow the first fault yet.
 
         A probe that must pass before the faults has a baseline as soon as it is healthy, so it needs no status here.
@@ -102,7 +102,7 @@ class BaselineCollector:
         for probe, responses in zip(self._orchestration.steady_state, self._probes, strict=True):
             has_result = responses.samples and (responses.good or not is_rate_limited_login(responses.last_failure))
             if responses.request_count and ProbePhase.BEFORE not in probe.during and not has_result:
-                statuses.append(SloStatus(None, NotProbedYet(probe.name)))
+                statuses.append(ExpectationStatus(None, NotProbedYet(probe.name)))
         for load, responses in zip(self._orchestration.load, self._loads, strict=True):
             if responses.request_count and (status := _load_status(load, responses)):
                 statuses.append(status)
@@ -129,7 +129,7 @@ def _derive_timeout(probe: ResolvedProbe, slowest_ms: tuple[int, ...]) -> float:
     return min(max(seconds, latency_limit_seconds), MAX_DERIVED_TIMEOUT_SECONDS)
 
 
-def _load_status(load: ResolvedLoad, responses: _Responses) -> SloStatus | None:
+def _load_status(load: ResolvedLoad, responses: _Responses) -> ExpectationStatus | None:
     """Return why a load has no baseline, or None if it has one."""
     reachable_count = int(_MAX_COLLECTION_SECONDS * load.parameters.requests_per_second)
     required_count = max(1, min(_MIN_GOOD_RESPONSES, reachable_count))
@@ -140,4 +140,4 @@ def _load_status(load: ResolvedLoad, responses: _Responses) -> SloStatus | None:
     is_rate_limited = is_rate_limited_login(responses.last_failure)
     timeout_ms = RATE_LIMITED_LOAD_TIMEOUT_MS if is_rate_limited else _FAILING_LOAD_TIMEOUT_MS
     has_given_up = not responses.good and failing_ms >= timeout_ms
-    return SloStatus(False if has_given_up else None, reason)
+    return ExpectationStatus(False if has_given_up else None, reason)

@@ -1,4 +1,4 @@
-"""Find confounders: events other than the intended fault that could explain a breach of a service's objectives.
+"""Find confounders: events other than the intended fault that could explain a breach of a service's expectations.
 
 A breach with a confounder proves nothing about the service. These events are confounders:
 
@@ -104,7 +104,7 @@ def find_kubelet_probes_hit(task: Task, runs: Iterable[Run]) -> KubeletProbesHit
 
     A proxy normally exempts the kubelet's probes from faults, but it cannot recognize probes that use TLS. If those
     probes fail, clients encounter missing pods instead of the intended fault. The step then proves nothing, even if no
-    objective was breached.
+    expectation was breached.
     """
     for run in runs:
         step = task.orchestration.steps[run.id.step]

@@ -1,7 +1,7 @@
 """Decide whether slow responses have a cause that does not depend on the faults, such as an overloaded machine.
 
 Every node reports the load of its machine once a second (`HostLoad`). A busy machine is no excuse in itself, because
-experiments often run on busy machines. It explains a breach of an objective only if all of the following are true:
+experiments often run on busy machines. It explains a breach of an expectation only if all of the following are true:
 
 - Most of the bad requests were slow or timed out. An overload does not produce a wrong response.
 - The machine of a node that runs the faults or the probe was overloaded while these requests were pending.
@@ -234,7 +234,7 @@ def _timeout_ms(task: Task, probe: ResolvedProbe) -> float:
 
 
 def _latency_limit_ms(probe: ResolvedProbe) -> float:
-    """Return the response time at which a request misses the probe's objective, or infinity if there is none."""
+    """Return the response time at which a request misses the probe's expectation, or infinity if there is none."""
     limits = probe.expect.get("latency") or probe.expect
     return float(limits.get("maxLatencyMs") or inf)
 

@@ -8,12 +8,12 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64
+from raftchaos.experiments.evaluation.expectations import ExpectationStatus
 from raftchaos.experiments.evaluation.probe_series import ProbeSeries
 from raftchaos.experiments.evaluation.recovery import until_recovered_limit_ms
 from raftchaos.experiments.evaluation.samples import ProbeSample
 from raftchaos.experiments.evaluation.service.judge import Judgment, judge_service
 from raftchaos.experiments.evaluation.service.records import Expectations, FaultPeriod, PeriodKind, Second, between
-from raftchaos.experiments.evaluation.slo import SloStatus
 from raftchaos.experiments.evaluation.windows import FaultWindow
 from raftchaos.experiments.reasons.observations import (
     NoNodeCanProbe,
@@ -60,7 +60,7 @@ class _Instance:
 
 
 class ServiceSeries(ProbeSeries):
-    """The series of a `service` probe. It has no objectives, because `judge_service` takes their place."""
+    """The series of a `service` probe. It has no expectations, because `judge_service` takes their place."""
 
     def __init__(self, probe: ResolvedProbe) -> None:
         super().__init__(probe, list)
@@ -133,7 +133,7 @@ class ServiceSeries(ProbeSeries):
     def allowed_share(self) -> float:
         return 0.0
 
-    def status(self, now_ms: int) -> SloStatus:
+    def status(self, now_ms: int) -> ExpectationStatus:
         """Return whether the baseline is complete or, after a fault, whether every instance has recovered."""
         judgments = self.judgments()
         objections = [judgment.objection for judgment in judgments if judgment.objection]
@@ -146,14 +146,18 @@ class ServiceSeries(ProbeSeries):
                 finding.duration_ms + 1 for finding in findings if finding.cause is ServiceCause.RECOVERED_LATE
             )
             last_unhealthy_ms = disturbed_until_ms + max(delays_ms, default=0)
-            return SloStatus(True, healthy_since_ms=well_since_ms, last_unhealthy_ms=last_unhealthy_ms)
+            return ExpectationStatus(True, healthy_since_ms=well_since_ms, last_unhealthy_ms=last_unhealthy_ms)
         objection = worst_finding(objections)
         if objection.is_failure or objection.cause in _UNHEALTHY_BASELINE_CAUSES:
-            return SloStatus(False, objection, last_unhealthy_ms=now_ms, breach_interval=(disturbed_until_ms, now_ms))
+            return ExpectationStatus(
+                False, objection, last_unhealthy_ms=now_ms, breach_interval=(disturbed_until_ms, now_ms)
+            )
         has_begun = any(run.active_ms for run in self._runs)
-        return SloStatus(None, objection, last_unhealthy_ms=disturbed_until_ms, needs_more_samples=not has_begun)
+        return ExpectationStatus(
+            None, objection, last_unhealthy_ms=disturbed_until_ms, needs_more_samples=not has_begun
+        )
 
-    def status_under(self, window: FaultWindow, until_ms: int) -> SloStatus:
+    def status_under(self, window: FaultWindow, until_ms: int) -> ExpectationStatus:
         """Return whether every instance was well at a time under the faults of a step with `until: recovered`."""
         if window.has_ended:
             judgments = [
@@ -164,9 +168,9 @@ class ServiceSeries(ProbeSeries):
             judgments = self.judgments()
         objections = [judgment.objection for judgment in judgments or self.judgments() if judgment.objection]
         if not objections:
-            return SloStatus(True, healthy_since_ms=max(judgment.well_since_ms for judgment in judgments))
+            return ExpectationStatus(True, healthy_since_ms=max(judgment.well_since_ms for judgment in judgments))
         objection = worst_finding(objections)
-        return SloStatus(False if objection.is_failure else None, objection)
+        return ExpectationStatus(False if objection.is_failure else None, objection)
 
     def keep_alive_ms(self, at_ms: int) -> int | None:
         """Return the longest time that TCP keep-alive needed for the connections to the dependency just then."""

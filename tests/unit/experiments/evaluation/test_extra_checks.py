@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
+from raftchaos.experiments.evaluation.expectations import PolledExpectation
 from raftchaos.experiments.evaluation.probe_series import PolledSeries
 from raftchaos.experiments.evaluation.samples import ProbeSample
-from raftchaos.experiments.evaluation.slo import PolledObjective
 from raftchaos.experiments.evaluation.window_stats import Measurement
 from raftchaos.probes.results.probe_failures import ProbeFailure, ResponseTimeout, UnexpectedStatus
 from raftchaos.probes.spec.check_schedule import MAX_CHECKS_PER_INTERVAL, CheckSchedule
@@ -58,7 +58,7 @@ def test_an_extra_check_that_hangs_replaces_the_next_regular_one() -> None:
 
 @pytest.mark.parametrize(("after_extra_check", "bad_count"), [(True, 0), (False, 1)])
 def test_a_rate_limit_that_extra_checks_may_have_reached_is_no_failure(after_extra_check: bool, bad_count: int) -> None:
-    series = PolledSeries(PROBE, lambda: [PolledObjective(PROBE, 0.05)])
+    series = PolledSeries(PROBE, lambda: [PolledExpectation(PROBE, 0.05)])
     series.on_sample(0, "n1", ProbeSample(100_000, ((1, 0),), is_extra=after_extra_check))
     series.on_sample(0, "n1", ProbeSample(101_000, ((1, 1),), STATUS_429))
     assert series.bad == bad_count
@@ -74,7 +74,7 @@ def test_a_rate_limit_that_extra_checks_may_have_reached_is_no_failure(after_ext
     ],
 )
 def test_scattered_errors_are_not_one_short_outage(checks: str, passes: bool) -> None:
-    objective = PolledObjective(PROBE, 0.05)
+    expectation = PolledExpectation(PROBE, 0.05)
     for second, check in enumerate(checks, start=1):
-        objective.observe(Measurement(1000 * second, 1000 * second + 10, bad=int(check == "x")))
-    assert (objective.possible_error_breach() is None) == passes
+        expectation.observe(Measurement(1000 * second, 1000 * second + 10, bad=int(check == "x")))
+    assert (expectation.possible_error_breach() is None) == passes

@@ -197,7 +197,7 @@ def test_a_breach_reverts_all_faults_and_the_service_is_monitored_until_it_recov
     ("wrong", "share", "verdict"),
     [("3", 0.05, "inconclusive"), ("147", 0.05, "failed"), ("147", 0.5, "passed"), ("12356790", 0.5, "failed")],
 )
-def test_a_service_fails_if_its_error_share_exceeds_the_objective(wrong: str, share: float, verdict: str) -> None:
+def test_a_service_fails_if_its_error_share_exceeds_the_expectation(wrong: str, share: float, verdict: str) -> None:
     """`wrong` lists the failing results out of every ten. An assertion may override the probe's error share."""
     driver = StateMachineDriver()
     start_task(

@@ -44,7 +44,7 @@ def encoded_bucket(*answers: tuple[str, int, float], waiting: PendingRequests | 
     return bucket.encode()
 
 
-def test_each_objective_has_its_own_counts_in_a_fixed_order() -> None:
+def test_each_expectation_has_its_own_counts_in_a_fixed_order() -> None:
     bucket = encoded_bucket(
         ("GET /", 200, 10), ("GET /", 200, 900), ("GET /", 503, 1), ("GET /", 0, 0), ("GET /a", 404, 10)
     )

@@ -1,23 +1,23 @@
-"""Service level objectives (SLOs): the rules that decide whether a probe's results in a window are acceptable.
+"""Expectations: the rules that decide whether a probe's results in a window are acceptable.
 
 The *baseline* is the time before the first fault. A *one-shot* fault, such as killing a process, is over at once.
 
 A *measurement* is the result of one probe request or of one second of traffic. A request is *bad* if it failed or was
 too slow. A measurement in which the service served requests *covers* the time until the next measurement, up to a
 limit: the service counts as healthy during that time. A *healthy streak* is the latest sequence of measurements that is
-consistent with the objective.
+consistent with the expectation.
 
-An objective allows a certain share of bad requests. It also allows one outage or burst of errors that lasts up to the
-probe's `max_outage_seconds`. In each window, the objective is met, breached or inconclusive. Both a breach and a pass
+An expectation allows a certain share of bad requests. It also allows one outage or burst of errors that lasts up to the
+probe's `max_outage_seconds`. In each window, the expectation is met, breached or inconclusive. Both a breach and a pass
 have to be proven:
 
-`Objective.breach` interprets the measurements in the service's favor, and reports only what is statistically
+`Expectation.breach` interprets the measurements in the service's favor, and reports only what is statistically
 significant.
 
-`Objective.inconclusive_reason` interprets them against the service, and reports whatever prevents a pass.
+`Expectation.inconclusive_reason` interprets them against the service, and reports whatever prevents a pass.
 
-The objective is met only if both return None. The statistics come from `raftchaos.experiments.evaluation.window_stats`,
-and the tests from `raftchaos.experiments.evaluation.sequential_test`.
+The expectation is met only if both return None. The statistics come from
+`raftchaos.experiments.evaluation.window_stats`, and the tests from `raftchaos.experiments.evaluation.sequential_test`.
 """
 
 from __future__ import annotations
@@ -111,33 +111,33 @@ _MIN_OUTAGE_MEASUREMENTS: Final = 2
 """The minimum number of failed measurements for an outage to be a breach. A single late response is not enough."""
 
 
-class SloStatus(NamedTuple):
-    """Whether a service currently meets an objective."""
+class ExpectationStatus(NamedTuple):
+    """Whether a service currently meets an expectation."""
 
     holds: bool | None
-    """Whether the objective is met, or None if that is not decided yet."""
+    """Whether the expectation is met, or None if that is not decided yet."""
     observation: Observation | None = None
-    """The reason why the objective is not met or not decided. None if it is met."""
+    """The reason why the expectation is not met or not decided. None if it is met."""
     is_measurable: bool = True
-    """False if the objective is not met only because it could not be measured."""
+    """False if the expectation is not met only because it could not be measured."""
     healthy_since_ms: int = 0
-    """The time since which the objective is known to be met."""
+    """The time since which the expectation is known to be met."""
     last_unhealthy_ms: int = 0
-    """The last time at which the objective was observed not to be met, or 0 if that never happened."""
+    """The last time at which the expectation was observed not to be met, or 0 if that never happened."""
     breach_interval: tuple[int, int] = (0, 0)
-    """If the objective is not met, the start and end of the period on which that conclusion rests."""
+    """If the expectation is not met, the start and end of the period on which that conclusion rests."""
     needs_more_samples: bool = False
     """Whether further samples may still change the result."""
     lag_ms: int = 0
     """How long the probe may take to show a change of the service. Only a query of metrics has a lag."""
 
 
-def worst_status(statuses: Sequence[SloStatus]) -> SloStatus:
+def worst_status(statuses: Sequence[ExpectationStatus]) -> ExpectationStatus:
     """Combine at least one status: breached if any is, met if all are, and otherwise undecided."""
     unmet = [status for status in statuses if not status.holds]
     if unmet:
         return next((status for status in unmet if status.holds is False), unmet[0])
-    return SloStatus(
+    return ExpectationStatus(
         True,
         healthy_since_ms=max(status.healthy_since_ms for status in statuses),
         last_unhealthy_ms=max(status.last_unhealthy_ms for status in statuses),
@@ -145,8 +145,8 @@ def worst_status(statuses: Sequence[SloStatus]) -> SloStatus:
     )
 
 
-class Objective:
-    """An objective of a probe, evaluated over the measurements of one window."""
+class Expectation:
+    """An expectation of a probe, evaluated over the measurements of one window."""
 
     _early_breach_measurements = 2
     """The number of consecutive failed measurements that can prove a breach before the window has ended."""
@@ -173,10 +173,10 @@ class Objective:
         """Start with no measurements.
 
         Args:
-            probe: The probe that the objective belongs to.
+            probe: The probe that the expectation belongs to.
             allowed_share: The share of requests that may be bad.
             max_coverage_ms: The longest time that one measurement covers, not including `timeout_ms`.
-            alpha: The accepted probability of reporting a breach although the objective is met.
+            alpha: The accepted probability of reporting a breach although the expectation is met.
             timeout_ms: The timeout of the probe.
         """
         self._probe_name = probe.name
@@ -202,7 +202,7 @@ class Objective:
         self.stats.observe(measurement, interval)
 
     def observe_extra(self, measurement: Measurement) -> None:
-        """Record an extra check (see `probes.spec.check_schedule`). Only a polled probe's objective uses it."""
+        """Record an extra check (see `probes.spec.check_schedule`). Only a polled probe's expectation uses it."""
 
     def observe_partial(self, measurement: Measurement) -> None:
         """Count requests that lie only partly within the window.
@@ -227,7 +227,7 @@ class Objective:
     # ---- Breaches
 
     def breach(self, until_ms: int, *, has_ended: bool) -> Observation | None:
-        """Return the evidence that the objective is certainly breached, or None.
+        """Return the evidence that the expectation is certainly breached, or None.
 
         Args:
             until_ms: The time of the evaluation.
@@ -279,12 +279,12 @@ class Objective:
         )
 
     def _are_errors_significant(self, *, has_ended: bool) -> bool:
-        """Return whether the errors outside the worst burst significantly exceed the objective and the baseline."""
+        """Return whether the errors outside the worst burst significantly exceed the expectation and the baseline."""
         total, bad = _counts_without(self.stats, self.stats.widest_burst)
         return has_ended and self._is_significant_share(total, bad)
 
     def _is_significant_share(self, total: float, bad: float) -> bool:
-        """Return whether these counts of a complete window significantly exceed the objective and the baseline."""
+        """Return whether these counts of a complete window significantly exceed the expectation and the baseline."""
         baseline_total, baseline_bad = self._baseline_counts
         if binomial_tail_bound(self.allowed_share, total, bad) >= _ALPHA_RELAXATION * self._alpha:
             return False
@@ -298,7 +298,7 @@ class Objective:
     # ---- Inconclusive results
 
     def inconclusive_reason(self, until_ms: int, window_ms: int, *, is_one_shot: bool) -> Observation | None:
-        """Return why the objective is not certain to have been met, or None if it is certain.
+        """Return why the expectation is not certain to have been met, or None if it is certain.
 
         Args:
             until_ms: The time of the evaluation.
@@ -376,12 +376,12 @@ class Objective:
         return self.stats.current_outage(0).measurements > 0
 
     def looks_breached(self, now_ms: int) -> bool:
-        """Return whether the measurements violate the objective, without testing for statistical significance."""
+        """Return whether the measurements violate the expectation, without testing for statistical significance."""
         stats = self.stats
         has_long_outage = stats.longest_outage(now_ms).estimated_ms > self.tolerated_outage_ms
         return has_long_outage or stats.bad > max(1, self.allowed_share * stats.total)
 
-    def status(self, now_ms: int) -> SloStatus:
+    def status(self, now_ms: int) -> ExpectationStatus:
         """Return whether the service is healthy now."""
         stats = self.stats
         is_serving = (
@@ -400,16 +400,16 @@ class Objective:
         if is_serving and has_long_streak and (is_within_share or self._streak_proves_recovery()):
             had_significant_errors = binomial_tail_bound(self.allowed_share, *stats.counts_before_streak) < self._alpha
             if had_significant_errors or stats.longest_outage(now_ms).min_ms > self.tolerated_outage_ms:
-                return SloStatus(
+                return ExpectationStatus(
                     True,
                     healthy_since_ms=max(stats.streak_start_ms, stats.recovered_at_ms),
                     last_unhealthy_ms=stats.last_unhealthy_ms,
                 )
-            return SloStatus(True, healthy_since_ms=stats.recovered_at_ms)
+            return ExpectationStatus(True, healthy_since_ms=stats.recovered_at_ms)
 
         needs_more_samples = stats.measurements < _CONCLUSIVE_MEASUREMENTS
         if stats.streak_p_value > _MAYBE_RECOVERED_P_VALUE and (breach := self.breach(now_ms, has_ended=True)):
-            return SloStatus(
+            return ExpectationStatus(
                 False,
                 breach,
                 last_unhealthy_ms=stats.last_unhealthy_ms,
@@ -417,19 +417,19 @@ class Objective:
                 needs_more_samples=needs_more_samples,
             )
         if stats.bad > 1 or (stats.bad and has_long_streak):
-            return SloStatus(None, self._too_many_errors(), needs_more_samples=needs_more_samples)
-        return SloStatus(
+            return ExpectationStatus(None, self._too_many_errors(), needs_more_samples=needs_more_samples)
+        return ExpectationStatus(
             None, TooFewSuccessfulChecks(self._probe_name, stats.streak_length), needs_more_samples=needs_more_samples
         )
 
     def _streak_proves_recovery(self) -> bool:
-        """Return whether the healthy streak meets the objective and is very unlikely to have occurred by chance."""
-        return self.stats.streak_p_value < _RECOVERED_P_VALUE and self.stats.streak_meets_objective
+        """Return whether the healthy streak meets the expectation and is very unlikely to have occurred by chance."""
+        return self.stats.streak_p_value < _RECOVERED_P_VALUE and self.stats.streak_meets_expectation
 
     # ---- Counts
 
     def _is_within_share(self, total: float, bad: float) -> bool:
-        """Return whether no request was bad, or the objective would be met even with one more bad request.
+        """Return whether no request was bad, or the expectation would be met even with one more bad request.
 
         The margin ensures that a pass never depends on a single request.
         """
@@ -449,8 +449,8 @@ def _counts_without(stats: WindowStats, burst: Burst) -> tuple[float, float]:
     return stats.total - burst.total, stats.bad - burst.bad
 
 
-class PolledObjective(Objective):
-    """The objective of a probe that sends one request at a time.
+class PolledExpectation(Expectation):
+    """The expectation of a probe that sends one request at a time.
 
     `stats` holds the regular checks. After a failure, the probe may add extra checks (see
     `probes.spec.check_schedule`). These make the share of errors more precise, but they overrepresent the time after
@@ -553,7 +553,7 @@ class PolledObjective(Objective):
         return not regular_checks_pass and self._failures_with_extra_checks < self.stats.bad
 
     def _too_many_errors(self) -> TooManyErrors:
-        """Describe the errors of all checks, unless only those of the regular checks exceed the objective."""
+        """Describe the errors of all checks, unless only those of the regular checks exceed the expectation."""
         stats = self._all_checks
         if stats.bad <= self.allowed_share * stats.total:
             return super()._too_many_errors()
@@ -561,8 +561,8 @@ class PolledObjective(Objective):
         return TooManyErrors(errors, self.allowed_share)
 
 
-class TrafficObjective(Objective):
-    """The objective for the errors or the latency of traffic, which is measured in whole seconds.
+class TrafficExpectation(Expectation):
+    """The expectation for the errors or the latency of traffic, which is measured in whole seconds.
 
     Traffic has enough requests for a sequential test, which can prove a breach before the window has ended.
     """
@@ -606,7 +606,7 @@ class TrafficObjective(Objective):
         return super()._are_errors_significant(has_ended=has_ended or self._sequential_test.rejected)
 
     def inconclusive_reason(self, until_ms: int, window_ms: int, *, is_one_shot: bool) -> Observation | None:
-        """Return why the objective is not certain to have been met, which includes a possible change of statuses."""
+        """Return why the expectation is not certain to have been met, which includes a possible change of statuses."""
         if reason := super().inconclusive_reason(until_ms, window_ms, is_one_shot=is_one_shot):
             return reason
         stats = self.reported_stats
@@ -629,13 +629,13 @@ class TrafficObjective(Objective):
         )
 
 
-class ThroughputObjective(TrafficObjective):
-    """The objective that more than a minimum number of requests per second succeed.
+class ThroughputExpectation(TrafficExpectation):
+    """The expectation that more than a minimum number of requests per second succeed.
 
     Successful requests are summed over blocks of `_THROUGHPUT_BLOCK_SECONDS`. A block's *shortfall* is the fraction by
     which it misses the target, which is the minimum plus `_THROUGHPUT_HEADROOM`. The shortfall is treated as a share of
     bad requests, so that the tests for errors can be reused. Blocks are too coarse to measure outages and request
-    counts, so an inner `TrafficObjective` measures both per second.
+    counts, so an inner `TrafficExpectation` measures both per second.
     """
 
     def __init__(self, probe: ResolvedProbe, min_rate: float, alpha: float) -> None:
@@ -648,15 +648,15 @@ class ThroughputObjective(TrafficObjective):
         self._succeeded = 0.0
         self._seconds = 0
         self._block_successes: list[float] = []
-        self._per_second = TrafficObjective(probe, self.allowed_share, alpha)
+        self._per_second = TrafficExpectation(probe, self.allowed_share, alpha)
 
     @property
     def reported_stats(self) -> WindowStats:
         return self._per_second.stats
 
     def set_baseline(self, baseline: Sequence[Measurement]) -> None:
-        # Skip `TrafficObjective.set_baseline`, whose adjustments apply to seconds and not to blocks.
-        Objective.set_baseline(self, baseline)
+        # Skip `TrafficExpectation.set_baseline`, whose adjustments apply to seconds and not to blocks.
+        Expectation.set_baseline(self, baseline)
         self._per_second.set_baseline(baseline)
 
     def outage_breach(self, until_ms: int, *, has_ended: bool = True) -> Observation | None:
@@ -681,7 +681,7 @@ class ThroughputObjective(TrafficObjective):
         # A block with any success is not an outage, so at most half of it counts as bad.
         bad_share = min(shortfall, 0.5) if succeeded else 1.0
         begin_ms = measurement.end_ms - 1000 * _THROUGHPUT_BLOCK_SECONDS
-        Objective.observe(
+        Expectation.observe(
             self,
             Measurement(begin_ms, measurement.end_ms, FULL_WEIGHT_REQUESTS, FULL_WEIGHT_REQUESTS * bad_share),
             interval,
@@ -701,31 +701,31 @@ class ThroughputObjective(TrafficObjective):
         return bad <= self.allowed_share * total
 
 
-def objectives_for(probe: ResolvedProbe, asserted_share: float | None, alpha: float) -> list[Objective]:
-    """Return new objectives for a probe, in the order of the counts in its samples.
+def expectations_for(probe: ResolvedProbe, asserted_share: float | None, alpha: float) -> list[Expectation]:
+    """Return new expectations for a probe, in the order of the counts in its samples.
 
     Args:
         probe: The probe.
         asserted_share: The allowed share of errors, if an assertion specifies one for this probe. It is used only in
             place of the default share.
-        alpha: The significance level for a traffic probe. It is divided evenly among the probe's objectives (Bonferroni
-            correction).
+        alpha: The significance level for a traffic probe. It is divided evenly among the probe's expectations
+            (Bonferroni correction).
     """
     if probe.type != "traffic":
         allowed_share = probe.expect.get("maxErrorRate", DEFAULT_ERROR_SHARE)
         if asserted_share is not None and allowed_share == DEFAULT_ERROR_SHARE:
             allowed_share = asserted_share
-        return [PolledObjective(probe, allowed_share)]
+        return [PolledExpectation(probe, allowed_share)]
     expect = TrafficProbe.of(probe).expect
     error_share = expect.max_error_rate
     latency = expect.latency
     min_rate = expect.min_requests_per_second
     alpha /= sum(limit is not None for limit in (error_share, latency, min_rate))
-    objectives: list[Objective] = []
+    expectations: list[Expectation] = []
     if error_share is not None:
-        objectives.append(TrafficObjective(probe, error_share, alpha))
+        expectations.append(TrafficExpectation(probe, error_share, alpha))
     if latency is not None:
-        objectives.append(TrafficObjective(probe, 1 - latency.quantile, alpha, latency.max_latency_ms))
+        expectations.append(TrafficExpectation(probe, 1 - latency.quantile, alpha, latency.max_latency_ms))
     if min_rate is not None:
-        objectives.append(ThroughputObjective(probe, min_rate, alpha))
-    return objectives
+        expectations.append(ThroughputExpectation(probe, min_rate, alpha))
+    return expectations
