@@ -273,7 +273,7 @@ def _is_stdout_error(error: OSError) -> bool:
 
 
 def _discard_stdout() -> None:
-    """Redirect stdout to /dev/null, so that flushing its buffer at exit does not fail again."""
+    """Send stdout to /dev/null, so that flushing its buffer at exit does not fail again."""
     if sys.stdout is not None:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 

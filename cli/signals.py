@@ -82,7 +82,7 @@ def exit_on_signal() -> Iterator[None]:
 
 
 def _discard_output_to_closed_terminal() -> None:
-    """Redirect output to /dev/null if its terminal is closed, since each write would fail and end the cleanup."""
+    """Send output to /dev/null if its terminal is closed, since each write would fail and end the cleanup."""
     for descriptor in _OUTPUT_DESCRIPTORS:
         try:
             termios.tcgetattr(descriptor)

@@ -64,8 +64,8 @@ def _open_in_browser(link: str) -> Iterator[None]:
     """Open `link` in the desktop's browser, if there is one.
 
     The link is a secret, and every user of a machine can read a browser's command line. The browser is therefore given
-    a temporary file that redirects to the link. Only the current user can read the file, which is deleted when the
-    `with` block ends.
+    a temporary file that forwards the browser to the link. Only the current user can read the file, which is deleted
+    when the `with` block ends.
     """
     from raftchaos.common.subprocesses.spawn import start
 

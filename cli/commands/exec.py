@@ -112,7 +112,7 @@ def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], 
         note(f"the proxy {proxy.name} is not used, because /etc/hosts cannot hold a wildcard; add one for each host")
     proxies = [proxy for proxy in proxies if proxy not in wildcard_proxies]
     # Exclude the proxies that were created through the toxiproxy-compatible API (`managed_by_toxiproxy`). That API has
-    # no authentication, so any local user could use it to redirect a host to their own listener.
+    # no authentication, so any local user could use it to point a host at their own listener.
     usable_proxies = [
         proxy
         for proxy in proxies

@@ -244,7 +244,7 @@ def _request_entry(name: str, trial: RequestAttempt, criteria: HealthCriteria) -
     if criteria.status is not None:
         expect["status"] = criteria.status
     elif trial.is_good and not trial.request.is_safe and trial.visit and trial.visit.response.redirect_url:
-        expect["status"] = "3xx"  # A form confirms its submission with a redirect.
+        expect["status"] = "3xx"  # A form confirms its submission with an HTTP redirect.
     expect["maxLatencyMs"] = criteria.max_latency_ms or latency_limit_ms(trial.milliseconds * len(trial.steps))
     fields = trial.steps[0] if len(trial.steps) == 1 else {"sequence": trial.steps}
     return {"name": name, **fields, "expect": expect}

@@ -1,4 +1,4 @@
-"""A minimal browser with which `raftchaos init` examines an application: it keeps cookies and can follow redirects."""
+"""A minimal browser with cookies and HTTP redirects, with which `raftchaos init` examines an application."""
 
 from __future__ import annotations
 
@@ -57,11 +57,11 @@ class Page(NamedTuple):
 
 
 class Visit(NamedTuple):
-    """The response to a request, and the page to which its redirects lead."""
+    """The response to a request, and the page to which its HTTP redirects lead."""
 
     response: Page
     destination: Page
-    """The last page on the same origin. It is `response` itself if there was no such redirect."""
+    """The last page on the same origin. It is `response` itself if there was no such HTTP redirect."""
 
     @property
     def needs_login(self) -> bool:
@@ -130,7 +130,7 @@ class Browser:
         return Page(request.url, response.status, response.headers, body.decode(errors="replace"), milliseconds)
 
     async def visit(self, request: HttpRequest) -> Visit:
-        """Send a request, and follow the redirects that stay on the origin. Raises `Unreachable`."""
+        """Send a request, and follow the HTTP redirects that stay on the origin. Raises `Unreachable`."""
         response = await self.send(request)
         headers = {name: value for name, value in request.headers.items() if name.lower() != "content-type"}
         page = response

@@ -305,7 +305,7 @@ def command_with_peer(root: click.Command, command_line: str, peers: str) -> str
     A command line with `--all` is left unchanged, because `raftchaos fault revert --all` acts on the local data
     directory.
     """
-    invocation, redirect_operator, redirect_target = command_line.partition(" > ")
+    invocation, operator, output_file = command_line.partition(" > ")
     arguments = invocation.split()
     options = {argument.partition("=")[0] for argument in arguments}
     if arguments[:1] != ["raftchaos"] or options & {"--peer", "--all"}:
@@ -313,7 +313,7 @@ def command_with_peer(root: click.Command, command_line: str, peers: str) -> str
     _, command = find_command(root, arguments[1:])
     if not any("--peer" in parameter.opts for parameter in command.params):
         return command_line
-    return f"{invocation} --peer {peers}{redirect_operator}{redirect_target}"
+    return f"{invocation} --peer {peers}{operator}{output_file}"
 
 
 def text_with_peer(root: click.Command, text: str, peers: str) -> str:

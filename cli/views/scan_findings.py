@@ -1,6 +1,6 @@
 """The findings of a scan in the terminal. Each is printed once, as soon as it is confirmed.
 
-They go to stdout, like the rest of the report. So a redirected report is complete, and a log of both streams has no
+They go to stdout, like the rest of the report. So a report in a file is complete, and a log of both streams has no
 finding twice. The end of the report lists their titles, with whatever the scan has learned about them since.
 """
 

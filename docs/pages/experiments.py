@@ -199,7 +199,7 @@ spec:
         "faults. The experiment fails if a confirmed write is lost, duplicated or out of order.\n\n"
         "A write is your HTTP request, with the name of a record in place of `{record}` in its URL, headers and body. "
         "A [good response](probes.md#what-counts-as-a-good-response) confirms it, such as a 2xx status or the usual "
-        "redirect of a form.\n\n"
+        "HTTP redirect of a form.\n\n"
         "The verdict is *inconclusive* if the records cannot be read back in full, or if a sending node is lost.",
         WriteAuditSpec,
         """\

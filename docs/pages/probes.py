@@ -24,18 +24,18 @@ This page is generated (`make pages`); do not edit it.
 ```yaml
 {example}```
 
-Their results decide the [verdict](../explanations/verdicts.md). Probes follow no redirects, and read only the first MiB
-of a body. Refer to credentials as [secrets](../guides/security.md#secrets-in-experiments).
+Their results decide the [verdict](../explanations/verdicts.md). Probes follow no HTTP redirects, and read only the
+first MiB of a body. Refer to credentials as [secrets](../guides/security.md#secrets-in-experiments).
 
 ## What counts as a good response
 
-Before the first fault, a response needs a 2xx status, or the redirect that confirms a form. Any other status needs
+Before the first fault, a response needs a 2xx status, or the HTTP redirect that confirms a form. Any other status needs
 `expect.status`. Later responses fail if they differ from those earlier ones in one of these aspects:
 
 | aspect | example of a failure | not compared if `expect` has |
 |---|---|---|
 | status class | 200 becomes 302 or 401; a form's 303 becomes 200 | `status` |
-| redirect target, without IDs and query | `/orders/17` becomes `/login` | a `Location` header |
+| target of an HTTP redirect, without IDs and query | `/orders/17` becomes `/login` | a `Location` header |
 | content type | JSON becomes HTML | a `Content-Type` header |
 | reported errors | JSON gains `error`, `"ok": false` or `"code": 500`; a stream ends with an error event | `body` |
 | kind of page | the title or first `h1` names an error; a password field appears; a text begins with "Error" | `body` |

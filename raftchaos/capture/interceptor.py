@@ -1,4 +1,4 @@
-"""The supervisor's handling of each `connect()`: find its route, and then redirect the call or let it proceed.
+"""The supervisor's handling of each `connect()`: find its route, and then capture the call or let it proceed.
 
 Nothing here waits. A call whose route is unknown stays suspended while the router is asked, and other calls overtake
 it. Whenever something goes wrong, the call proceeds to its real destination.
@@ -95,7 +95,7 @@ class Interceptor:
                 self._route(attempt)
                 return
         except PermissionError:  # The program is not dumpable, which hides even its destination.
-            self._send(PassedUntouched(f"connections of {_program_name(call)}", UntouchedReason.NOT_REDIRECTABLE))
+            self._send(PassedUntouched(f"connections of {_program_name(call)}", UntouchedReason.NOT_CAPTURABLE))
         except (OSError, OverflowError):
             pass  # The caller is gone, or its arguments are invalid, which the kernel will tell it.
         self.notifications.proceed(call)
@@ -188,7 +188,7 @@ class Interceptor:
         path = attempt.destination.removeprefix(UNIX_PREFIX)
         if path.startswith("@"):
             # Without its NUL characters, the name would be that of another socket.
-            return None if path.count("@") == 1 and path.isprintable() else UntouchedReason.NOT_REDIRECTABLE
+            return None if path.count("@") == 1 and path.isprintable() else UntouchedReason.NOT_CAPTURABLE
         return None if os.path.samefile(path, f"{caller}/root{path}") else UntouchedReason.OTHER_NAMESPACE
 
     def _follow(self, attempt: _Attempt, route: Route) -> None:
@@ -196,12 +196,12 @@ class Interceptor:
         reason = route.reason
         if route.proxy:
             try:
-                self._redirect(attempt, route)
+                self._connect_to_proxy(attempt, route)
                 if reason is not None:
                     self._send(PassedUntouched(attempt.destination, reason))
                 return
             except OSError:
-                reason = UntouchedReason.NOT_REDIRECTABLE if self.notifications.is_suspended(attempt.call) else None
+                reason = UntouchedReason.NOT_CAPTURABLE if self.notifications.is_suspended(attempt.call) else None
         if attempt.was_overwritten:
             with contextlib.suppress(OSError):  # The caller is gone.
                 self.notifications.write_address(attempt.call, encode_sockaddr(attempt.family, attempt.destination))
@@ -209,7 +209,7 @@ class Interceptor:
         if reason is not None:
             self._send(PassedUntouched(attempt.destination, reason))
 
-    def _redirect(self, attempt: _Attempt, route: Route) -> None:
+    def _connect_to_proxy(self, attempt: _Attempt, route: Route) -> None:
         """Connect the caller's socket to the proxy. If this raises OSError, the call has had no response."""
         proxy = route.proxy
         if route.proxy_ipv6 and attempt.destination.startswith("["):
@@ -232,7 +232,7 @@ class Interceptor:
             self.notifications.finish(attempt.call, error_number)
 
     def _overwrite_destination(self, attempt: _Attempt, proxy: str) -> None:
-        """Redirect a call without access to its socket, by changing its argument."""
+        """Capture a call without access to its socket, by changing its argument."""
         self.notifications.write_address(attempt.call, encode_sockaddr(attempt.family, proxy))
         self._destinations_by_proxy[proxy] = attempt.destination
         self.notifications.proceed(attempt.call)

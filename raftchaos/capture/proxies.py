@@ -37,7 +37,7 @@ class ProxyProvider(Protocol):
         """
         ...
 
-    async def redirect(self, name: str, upstream: str) -> ProxyEndpoint:
+    async def set_upstream(self, name: str, upstream: str) -> ProxyEndpoint:
         """Send the new connections of a temporary proxy to another upstream of the same kind (TCP or Unix socket).
 
         Raises:

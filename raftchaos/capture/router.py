@@ -373,7 +373,7 @@ class Router:
             if proxy is not None:
                 return proxy
             if (name := await self._find_vacant_proxy(destination, decision)) is not None:
-                proxy = await self._proxies.redirect(name, upstream)
+                proxy = await self._proxies.set_upstream(name, upstream)
             else:
                 database = "" if self._verifies_database_tls else DATABASE_PROTOCOLS.get(decision.service or "", "")
                 smtp_hosts = (entry.host for entry in self._https.smtp_hosts if self._resolver.matches(entry, address))

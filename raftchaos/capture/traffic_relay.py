@@ -34,7 +34,7 @@ _URL_HOST: Final = re.compile(r"://(?:\S*@)?([\w.-]+)")
 _HOST_SETTING: Final = re.compile(r"[\w-]*(?:HOST|HOSTNAME|SERVER|ADDR|MAIL|SMTP)=([\w.-]+)(?::\d+)?", re.IGNORECASE)
 """A variable or an option that holds a host. Any other value may be a secret, which must not go to a name server."""
 _BYPASS_REASONS: Final = frozenset(
-    {UntouchedReason.NOT_REDIRECTABLE, UntouchedReason.OTHER_NAMESPACE, UntouchedReason.NO_PROXY}
+    {UntouchedReason.NOT_CAPTURABLE, UntouchedReason.OTHER_NAMESPACE, UntouchedReason.NO_PROXY}
 )
 """The reasons for which the supervisor lets a connection pass, whatever its route."""
 

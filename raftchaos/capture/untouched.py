@@ -20,7 +20,7 @@ class UntouchedReason(StrEnum):
     RAFTCHAOS = "raftchaos"
     OTHER_USER = "other_user"
     OTHER_NAMESPACE = "other_namespace"
-    NOT_REDIRECTABLE = "not_redirectable"
+    NOT_CAPTURABLE = "not_capturable"
     NO_ANSWER = "no_answer"
     NO_PROXY = "no_proxy"
     FLOW = "flow"
@@ -37,7 +37,7 @@ OVERRIDABLE_REASONS: Final = frozenset(
 )
 """The reasons that no longer apply if the user names the destination."""
 
-CAPTURE_FAILURES: Final = frozenset({UntouchedReason.NO_PROXY, UntouchedReason.NOT_REDIRECTABLE})
+CAPTURE_FAILURES: Final = frozenset({UntouchedReason.NO_PROXY, UntouchedReason.NOT_CAPTURABLE})
 """The reasons that are failures rather than decisions: the destination may be a dependency that was due for faults."""
 
 _DESCRIPTIONS: Final = {
@@ -50,7 +50,7 @@ _DESCRIPTIONS: Final = {
     UntouchedReason.RAFTCHAOS: "it is a peer or a proxy of raftchaos, which may lead to another machine",
     UntouchedReason.OTHER_USER: "its client runs as another user, whom the server would not recognize behind a proxy",
     UntouchedReason.OTHER_NAMESPACE: "its client has its own network or file system",
-    UntouchedReason.NOT_REDIRECTABLE: "the system does not let raftchaos redirect this client",
+    UntouchedReason.NOT_CAPTURABLE: "the system does not let raftchaos capture this client",
     UntouchedReason.NO_ANSWER: "it did not accept a connection in time",
     UntouchedReason.NO_PROXY: "no proxy could be started for it",
     UntouchedReason.FLOW: "the flow itself calls it",

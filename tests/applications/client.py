@@ -71,7 +71,7 @@ class UnexpectedResponse(Exception):
 
 
 class Client:
-    """A user's session. It follows no redirects, and opens a new connection for each request."""
+    """A user's session. It follows no HTTP redirects, and opens a new connection for each request."""
 
     def __init__(self, port: int) -> None:
         self.port = port

@@ -125,7 +125,7 @@ def test_the_lease_and_the_undo_record_outlast_the_watchdog(shop: ScriptedShop) 
     os.killpg(watchdog.pid, signal.SIGKILL)
     capture.process.kill()
 
-    shop.wait_for("ping(timeout=1)", "+PONG")  # Only the kernel is left to end the redirect.
+    shop.wait_for("ping(timeout=1)", "+PONG")  # Only the kernel is left to end the capture.
     project.run(RAFTCHAOS, "scan", *shop.scan_options, "--dry-run")
     assert project.engine_state() == before
 
@@ -194,7 +194,7 @@ def test_problems_are_reported_before_anything_changes(shop: ScriptedShop) -> No
         (["DOCKER_HOST=tcp://192.0.2.1:2375"], "shop", "--docker-host tcp://192.0.2.1:2375"),
         (["DATABASE=production"], "shop", "other values of DATABASE"),
         ([f"RAFTCHAOS_SIDECAR_IMAGE={REDIS_IMAGE}"], "shop", "the sidecar cannot run"),
-        ([f"PATH={project.folder}:{os.environ['PATH']}"], "shop", "cannot redirect connections"),
+        ([f"PATH={project.folder}:{os.environ['PATH']}"], "shop", "cannot capture connections"),
     ]:
         for command in (["scan", f"--url={shop.url}"], ["doctor", peer, "--output=json"]):
             assert problem in project.run("env", *variables, RAFTCHAOS, *command, f"--compose={service}", codes=(2, 5))

@@ -1671,7 +1671,7 @@ MUTANTS = (
         "if parts.scheme != 'https': return FieldConflict('https')",
     ),
     Mutant(
-        "a Host header cannot redirect a secret",
+        "a Host header cannot divert a secret",
         "probes.catalog.base:validate_secret_transport",
         "header_names lower",
         REQUEST_PLANS,
@@ -1697,7 +1697,7 @@ MUTANTS = (
         "return []",
     ),
     Mutant(
-        "the baseline stores no captured value of a redirect",
+        "the baseline stores no captured value of an HTTP redirect",
         "probes.http.redaction:redact_location",
         "",
         "unit/probes/test_request_rendering.py",

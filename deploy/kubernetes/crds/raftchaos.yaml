@@ -246,7 +246,8 @@ spec:
                   - name
                   properties:
                     url:
-                      description: URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed.
+                      description: URL of the requests, such as http://shop.example:8080/checkout; HTTP redirects are not
+                        followed.
                       type: string
                       maxLength: 1024
                     address:

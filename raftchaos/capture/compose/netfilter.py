@@ -11,18 +11,18 @@ from collections.abc import Iterable, Iterator, Mapping
 from enum import IntEnum
 from typing import Final
 
-from raftchaos.common.network.redirect import (
+from raftchaos.common.network.nat import (
     ADDRESS_BYTES_BY_IP_VERSION,
+    NAT_PRIORITY,
     NFPROTO_BY_IP_VERSION,
     PORTS,
-    REDIRECT_PRIORITY,
     Attributes,
     Rule,
 )
 
 LIVE_SET: Final = "live"
 UNTOUCHED_SETS: Final = {4: "untouched4", 6: "untouched6"}
-"""The sets of the recent connections that were not redirected, by IP version."""
+"""The sets of the recent connections that were not captured, by IP version."""
 
 _TABLE: Final = "raftchaos"
 _CHAIN: Final = "turn"
@@ -62,7 +62,7 @@ class _Command(IntEnum):
     DELETE_ELEMENTS = 14
 
 
-class RedirectTable:
+class CaptureTable:
     """A table with one chain for outbound connections. All methods raise OSError if the kernel refuses."""
 
     def __init__(self, lease_seconds: float) -> None:
@@ -75,7 +75,7 @@ class RedirectTable:
         for version, name in UNTOUCHED_SETS.items():
             key_bytes = PORTS.size + ADDRESS_BYTES_BY_IP_VERSION[version]
             sets.append(self._new_set(name, _SET_IS_DYNAMIC, _CONNECTION_TYPES[version], key_bytes))
-        hook = {1: _HOOK_OUTPUT, 2: REDIRECT_PRIORITY}
+        hook = {1: _HOOK_OUTPUT, 2: NAT_PRIORITY}
         chain = _request(_Command.NEW_CHAIN, {3: _CHAIN, 4: hook, 7: "nat"})
         self._commit(_request(_Command.NEW_TABLE, {}), *sets, chain)
 
@@ -90,7 +90,7 @@ class RedirectTable:
         self._commit(_request(_Command.DELETE_RULES, {2: _CHAIN}), *additions)
 
     def renew_lease(self) -> None:
-        """Keep the rules matching for another lease. After that, the kernel ends the redirect by itself."""
+        """Keep the rules matching for another lease. After that, the kernel ends the capture by itself."""
         elements = [{1: [family]} for family in NFPROTO_BY_IP_VERSION.values()]
         flush = _request(_Command.DELETE_ELEMENTS, {2: LIVE_SET})
         self._commit(flush, _request(_Command.NEW_ELEMENTS, {2: LIVE_SET, 3: elements}))

@@ -1,4 +1,4 @@
-"""Chooses the proxy for each connection that a sidecar has redirected.
+"""Chooses the proxy for each connection that a sidecar has captured.
 
 If a proxy cannot reach its server, its upstream is a *return port* on loopback, which leads back through the tunnel.
 """
@@ -129,7 +129,7 @@ class Router:
 
     @contextlib.asynccontextmanager
     async def running(self, supervision: Supervision) -> AsyncIterator[None]:
-        """Redirect the connections during a block. The sidecars must be running."""
+        """Capture the connections during a block. The sidecars must be running."""
         async with self._cleanup as stack:
             for relay in self._name_relays.values():
                 stack.push_async_callback(relay.close)
@@ -220,7 +220,7 @@ class Router:
         named |= {(network, pattern.port or 0) for pattern in self.https.hosts for network in _ALL_NETWORKS}
         for sidecar, networks in self._networks.items():
             subnets = networks.subnets if self.traffic is None else _ALL_NETWORKS
-            await sidecar.call("redirect", sorted(named), subnets, networks.gateways)
+            await sidecar.call("capture", sorted(named), subnets, networks.gateways)
 
     async def is_starting(self, sidecar: SidecarClient, service: str) -> bool:
         """Return whether a running container of a service declares ports, but accepts connections on none of them."""
@@ -368,7 +368,7 @@ class Router:
         address = format_address(name, port)
         if address in self.dependencies:
             with contextlib.suppress(NotFound):  # A peer has lost it.
-                return await self._proxies.redirect(self.dependencies[address].proxy, upstream)
+                return await self._proxies.set_upstream(self.dependencies[address].proxy, upstream)
         has_other_port = any(other.label == name for key, other in self.dependencies.items() if key != address)
         label = address if has_other_port else name
         service = "" if self.verifies_database_tls else known_service or SERVICES_BY_PORT.get(port, "")

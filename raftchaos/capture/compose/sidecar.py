@@ -16,17 +16,17 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos.capture.compose.netfilter import LIVE_SET, UNTOUCHED_SETS, RedirectTable
+from raftchaos.capture.compose.netfilter import LIVE_SET, UNTOUCHED_SETS, CaptureTable
 from raftchaos.capture.compose.tunnel import Address, Tunnel, connect
-from raftchaos.common.network.redirect import (
+from raftchaos.common.network.nat import (
     PROXY_SOCKET_MARK,
     Rule,
     accept,
     destination_before_nat,
+    divert_to,
     new_connections,
     own_connections,
     record_in,
-    redirect_to,
     to_network,
     to_port,
 )
@@ -43,12 +43,12 @@ _LISTEN_STATE: Final = "0A"
 
 
 class Sidecar:
-    """Redirects the connections of its network namespace into a tunnel, and dials those that come back."""
+    """Diverts the connections of its network namespace into a tunnel, and dials those that come back."""
 
     def __init__(self) -> None:
-        self._table = RedirectTable(LEASE_SECONDS)
+        self._table = CaptureTable(LEASE_SECONDS)
         functions = (
-            *(self.renew, self.ping, self.open_shortcut, self.redirect, self.refuse),
+            *(self.renew, self.ping, self.open_shortcut, self.capture, self.refuse),
             *(self.accepts, self.resolve, self.listening_ports, self.take_untouched),
         )
         self._functions = {function.__name__: function for function in functions}
@@ -56,7 +56,7 @@ class Sidecar:
         self._data = self._control
         self._lease = asyncio.timeout(LEASE_SECONDS)
         self._port = 0
-        self._redirects: list[Rule] = []
+        self._capture_rules: list[Rule] = []
         self._refused: Sequence[Address] = ()
         self._closed: set[Address] = set()
         self._reported: set[tuple[str, int, int]] = set()
@@ -112,12 +112,12 @@ class Sidecar:
         await loop.create_connection(lambda: self._data, sock=sock)
         self._control.close(await asyncio.shield(self._data.closed))
 
-    async def redirect(self, named: Sequence[Address], networks: Sequence[str], gateways: Sequence[str]) -> None:
-        """Redirect the named destinations, of which port 0 means any, and the networks except for their gateways."""
-        self._redirects = [_connections_to(host, port) + redirect_to(self._port) for host, port in named]
+    async def capture(self, named: Sequence[Address], networks: Sequence[str], gateways: Sequence[str]) -> None:
+        """Capture the named destinations, of which port 0 means any, and the networks except for their gateways."""
+        self._capture_rules = [_connections_to(host, port) + divert_to(self._port) for host, port in named]
         for gateway in gateways:
-            self._redirects += [*_recording(_connections_to(gateway)), _connections_to(gateway) + accept()]
-        self._redirects += [_connections_to(network) + redirect_to(self._port) for network in networks]
+            self._capture_rules += [*_recording(_connections_to(gateway)), _connections_to(gateway) + accept()]
+        self._capture_rules += [_connections_to(network) + divert_to(self._port) for network in networks]
         self._write_rules()
 
     async def refuse(self, destinations: Sequence[Address]) -> None:
@@ -126,11 +126,9 @@ class Sidecar:
         self._write_rules()
 
     def _write_rules(self) -> None:
-        refusals = [
-            _connections_to(*address) + redirect_to(_CLOSED_PORT) for address in (*self._refused, *self._closed)
-        ]
+        refusals = [_connections_to(*address) + divert_to(_CLOSED_PORT) for address in (*self._refused, *self._closed)]
         recording = _recording(new_connections(LIVE_SET))
-        self._table.replace_rules([own_connections() + accept(), *refusals, *self._redirects, *recording])
+        self._table.replace_rules([own_connections() + accept(), *refusals, *self._capture_rules, *recording])
 
     async def accepts(self, host: str, port: int) -> bool:
         """Return whether a destination accepts a connection. If it refuses, so does the sidecar until that changes."""
@@ -171,7 +169,7 @@ class Sidecar:
         return await asyncio.to_thread(_read_listening_ports)
 
     async def take_untouched(self) -> list[Address]:
-        """Return the destination of each connection since the previous call that was not redirected."""
+        """Return the destination of each connection since the previous call that was not captured."""
         previous = self._reported
         self._reported = set(self._table.untouched_connections())
         return [(host, port) for host, port, _ in self._reported - previous]
@@ -195,7 +193,7 @@ def check_kernel() -> None:
     """Exit with `KERNEL_UNSUITABLE_EXIT_CODE` unless the kernel accepts each kind of rule."""
     try:
         match = _connections_to("192.0.2.0/24", _CLOSED_PORT)
-        RedirectTable(LEASE_SECONDS).replace_rules([*_recording(match), match + redirect_to(_CLOSED_PORT)])
+        CaptureTable(LEASE_SECONDS).replace_rules([*_recording(match), match + divert_to(_CLOSED_PORT)])
     except OSError as error:
         sys.stderr.write(f"{error.strerror}\n")
         sys.exit(KERNEL_UNSUITABLE_EXIT_CODE)

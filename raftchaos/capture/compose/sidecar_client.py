@@ -22,7 +22,7 @@ from raftchaos.capture.compose.supervision import Supervision
 from raftchaos.capture.compose.tunnel import Dial, Tunnel
 from raftchaos.capture.process import open_pipe
 from raftchaos.common.errors import HostEnvironmentError
-from raftchaos.common.network import redirect
+from raftchaos.common.network import nat
 from raftchaos.common.system import portability
 
 IMAGE_VARIABLE: Final = "RAFTCHAOS_SIDECAR_IMAGE"
@@ -53,7 +53,7 @@ def sidecar_image() -> str:
 
 def sidecar_command(function: str = "main") -> list[str]:
     """Return a command that contains the sidecar's modules, and calls a function of `sidecar`."""
-    sources = [(module.__name__, inspect.getsource(module)) for module in (redirect, netfilter, tunnel, sidecar)]
+    sources = [(module.__name__, inspect.getsource(module)) for module in (nat, netfilter, tunnel, sidecar)]
     packed = base64.b64encode(zlib.compress(json.dumps(sources).encode())).decode()
     return ["python3", "-I", "-c", _LOADER, function, packed]
 
@@ -67,7 +67,7 @@ async def check_sidecar(docker: Docker) -> None:
     except DockerFailed as error:
         if error.client_status == sidecar.KERNEL_UNSUITABLE_EXIT_CODE:
             raise HostEnvironmentError(
-                f"the kernel of the Docker engine cannot redirect connections: {error.output}",
+                f"the kernel of the Docker engine cannot capture connections: {error.output}",
                 hint="it needs Linux 5.2 or newer with nf_tables, nft_chain_nat and nft_redir, and NET_ADMIN",
             ) from None
         raise HostEnvironmentError(

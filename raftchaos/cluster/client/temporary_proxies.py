@@ -11,7 +11,7 @@ from raftchaos.cluster.client.base import ClientBase, path_segment, random_id
 from raftchaos.cluster.client.transport import Transport
 from raftchaos.cluster.messages.cluster import RemovalResponse
 from raftchaos.cluster.messages.faults import Proxies, ProxyView
-from raftchaos.cluster.messages.temporary_proxies import OwnedProxies, RedirectBody, TemporaryProxyBody
+from raftchaos.cluster.messages.temporary_proxies import OwnedProxies, TemporaryProxyBody, UpstreamBody
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.proxy.spec.temporary import ProxyEndpoint, ProxyRequest
@@ -89,10 +89,10 @@ class TemporaryProxies(ClientBase):
             self._proxies_by_upstream[request.upstream] = proxy
         return proxy
 
-    async def redirect(self, name: str, upstream: str) -> ProxyEndpoint:
+    async def set_upstream(self, name: str, upstream: str) -> ProxyEndpoint:
         """Send the new connections of a proxy to another upstream of the same kind."""
-        path = f"/temporary-proxies/{path_segment(name)}/redirect"
-        proxy = _to_endpoint(await self._post(path, ProxyView, RedirectBody(self.owner, upstream), peer=self._peer))
+        path = f"/temporary-proxies/{path_segment(name)}/upstream"
+        proxy = _to_endpoint(await self._post(path, ProxyView, UpstreamBody(self.owner, upstream), peer=self._peer))
         self._forget({name})
         self._proxies_by_upstream[upstream] = proxy
         return proxy

@@ -203,7 +203,7 @@ class Transport:
             ):
                 status, data = await connection.fetch(request.method, target, headers, request.body, request.max_bytes)
                 headers = connection.headers
-        if status >= 300:  # Peers never redirect, so a 3xx status is an error too.
+        if status >= 300:  # Peers send no HTTP redirects, so a 3xx status is an error too.
             raise _error_from_response(address, status, data)
         if request.relayed:
             return RelayedResponse(status, headers, data)

@@ -56,7 +56,7 @@ class TemporaryProxyBody(ApiRequestBody, frozen=True):
         )
 
 
-class RedirectBody(ApiRequestBody, frozen=True):
+class UpstreamBody(ApiRequestBody, frozen=True):
     """A request to give a temporary proxy another upstream. Its name, addresses, faults and connections are kept."""
 
     owner: Name

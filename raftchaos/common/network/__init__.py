@@ -4,7 +4,7 @@
 - `socket_table` reads the sockets of a network namespace, each with its `tcp_address`.
 - `http_client` and `blocking_http` are HTTP clients, and `forward_proxy` supports the proxies of company networks.
 - `kubernetes` and `container_engine` call the APIs of Kubernetes and of Docker or Podman.
-- `redirect` describes the redirect of outbound connections, and `netlink_codec` the messages of the kernel's netlink.
+- `nat` has the rules that divert outbound connections, and `netlink_codec` the messages of the kernel's netlink.
 - `moved_addresses` has the addresses that a fault gives to a dependency, which the `service` probe must recognize.
 - `sse` encodes and decodes server-sent events.
 """

@@ -250,7 +250,7 @@ def mount_copies(copies: Mapping[Path, bytes]) -> None:
     """
     if not portability.IS_LINUX:
         raise HostEnvironmentError(
-            "the command was not started, as it would reach the real hosts: redirecting them needs Linux",
+            "the command was not started, as it would reach the real hosts: pointing them at the proxies needs Linux",
             hint="start the command yourself, and point it at the addresses in `raftchaos proxy list`",
         )
     libc = ctypes.CDLL(None, use_errno=True)

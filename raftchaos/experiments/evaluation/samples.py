@@ -113,7 +113,7 @@ class ProbeSample(Record, frozen=True, array_like=True, gc=False):
     call_timings: CallTimings | None = None
     """For a `CallTimingSource`, the timing data."""
     statuses: StatusCounts = NO_STATUS_COUNTS
-    """For the traffic through proxies, the redirects and client errors. `counts` treats them as good."""
+    """For the traffic through proxies, the HTTP redirects and client errors. `counts` treats them as good."""
     is_extra: bool = False
     """Whether this is an extra check between a probe's regular ones (see `probes.spec.check_schedule`)."""
     host_load: HostLoad | None = None

@@ -108,7 +108,7 @@ class SeenTooBriefly(BaseReason, frozen=True):
 
 
 class StatusesMayHaveChanged(BaseReason, frozen=True):
-    """Redirects or client errors were more common under the faults than before, but chance could explain that."""
+    """HTTP redirects or client errors were more common under the faults than before, but chance could explain that."""
 
     probe: str
     total: float

@@ -61,7 +61,7 @@ class NoFallback(_BaseDiagnosis, frozen=True, tag="no_fallback"):
 
 
 class WrongStatus(_BaseDiagnosis, frozen=True, tag="wrong_status"):
-    """The request got a status that hides the outage, such as 401, 404 or a redirect to the login page."""
+    """The request got a status that hides the outage, such as 401, 404 or an HTTP redirect to the login page."""
 
     status: str
     """The status, or its class (such as `4xx`) if only that is known."""

@@ -317,7 +317,7 @@ def _add_outgoing_chains(
     builder: NftScriptBuilder, packet_match: PacketMatch, action: PacketAction, spared: LeadingRules
 ) -> None:
     forward_statement = output_statement = _action_statement(builder, "do_outgoing", action.outgoing)
-    # For a silent drop, locally sent packets are redirected to loopback. The output chain then needs the type "route",
+    # For a silent drop, locally sent packets are rerouted to loopback. The output chain then needs the type "route",
     # so that the kernel routes each packet again after its destination has changed.
     if action.drops_silently:
         output_statement = _action_statement(builder, "do_own", _silent_drop_statements(builder, action.outgoing))

@@ -15,8 +15,8 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address
 from typing import Final, NamedTuple
 
+from raftchaos.common.network.nat import PROXY_SOCKET_MARK
 from raftchaos.common.network.netlink_codec import parse_attributes, parse_messages
-from raftchaos.common.network.redirect import PROXY_SOCKET_MARK
 from raftchaos.faults.network.netns import COMMAND_TIMEOUT_SECONDS, CommandError
 
 _IN_FLIGHT_SECONDS: Final = 0.25

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.common.network.redirect import PROXY_SOCKET_MARK
+from raftchaos.common.network.nat import PROXY_SOCKET_MARK
 from raftchaos.faults.network import stray_syn
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.sock_diag import Endpoint

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.common import limits
 from raftchaos.common.network import redirect as rule_parts
-from raftchaos.common.network.redirect import PROXY_SOCKET_MARK, REDIRECT_PRIORITY
+from raftchaos.common.network.nat import NAT_PRIORITY, PROXY_SOCKET_MARK
 from raftchaos.common.system.users import User
 from raftchaos.faults.network import conntrack, netns, nftables, ruleset
 from raftchaos.faults.network.netlink import NetlinkMessage
@@ -99,7 +99,7 @@ def install_rules(plan: RedirectPlan, ports: Mapping[int, int]) -> tuple[socket.
     else:
         is_call = rule_parts.new_connections(live_set) + rule_parts.to_port(plan.tls_host.port)
         conditions = [f"{is_call.text} {_IS_UNMARKED}"]
-        priority = REDIRECT_PRIORITY
+        priority = NAT_PRIORITY
     statements = [f"meta nfproto ipv{version} meta l4proto tcp redirect to :{port}" for version, port in ports.items()]
     to_proxy = builder.add_chain("to_proxy", statements)
     rules = sparing_rules(builder, plan.traffic)

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final
 
 from raftchaos.common.errors import InjectionFailed
-from raftchaos.common.network.redirect import PROXY_SOCKET_MARK
+from raftchaos.common.network.nat import PROXY_SOCKET_MARK
 from raftchaos.common.system.users import User, create_tcp_socket_as
 from raftchaos.faults.network import netns
 from raftchaos.faults.network.netns import NetNamespace

@@ -13,7 +13,7 @@ import os
 from collections.abc import Iterable
 from typing import Final
 
-from raftchaos.common.network.redirect import PROXY_SOCKET_MARK
+from raftchaos.common.network.nat import PROXY_SOCKET_MARK
 from raftchaos.faults.network.rule_names import KEYWORD_BY_IP_VERSION, NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.selection.model import SocketOwner, Traffic

@@ -99,7 +99,7 @@ class Notifier:
             ResolvedProbe(self.name, "http", request, {"status": ["2xx"]}, timeout_seconds=NOTICE_TIMEOUT)
         )
         if isinstance(failure, UnexpectedStatus) and failure.redirect is not None:
-            failure = replace(failure, redirect=None)  # The redirect may reveal the receiver's secret URL.
+            failure = replace(failure, redirect=None)  # The HTTP redirect may reveal the receiver's secret URL.
         if failure is not None:
             raise DeliveryError(describe_failure(failure))
 

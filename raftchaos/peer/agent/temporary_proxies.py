@@ -88,12 +88,12 @@ class TemporaryProxyManager:
             self.renew(body.owner)
             return _to_record(proxy)
 
-    async def redirect(self, owner: str, name: str, upstream: str) -> ProxyRecord:
+    async def set_upstream(self, owner: str, name: str, upstream: str) -> ProxyRecord:
         """Send the new connections of a proxy to another upstream."""
-        prepared = await self._pool.prepare_redirect(self._require(owner, name), upstream)
+        prepared = await self._pool.prepare_upstream(self._require(owner, name), upstream)
         async with self._lock:
             proxy = self._require(owner, name)
-            await self._pool.redirect(proxy, prepared)
+            await self._pool.set_upstream(proxy, prepared)
             return _to_record(proxy)
 
     def renew(self, owner: str) -> tuple[str, ...]:

@@ -248,7 +248,7 @@ class TemporaryProxyServices(Protocol):
         """
         ...
 
-    async def redirect(self, owner: str, name: str, upstream: str) -> ProxyRecord:
+    async def set_upstream(self, owner: str, name: str, upstream: str) -> ProxyRecord:
         """Send the new connections of a proxy to another upstream.
 
         Raises:

@@ -22,7 +22,7 @@ from raftchaos.cluster.messages import schedules as schedule_types
 from raftchaos.cluster.messages.autopilot import AutopilotBody, AutopilotView, RejoinBody, RejoinResponse
 from raftchaos.cluster.messages.matrix import Matrix
 from raftchaos.cluster.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
-from raftchaos.cluster.messages.temporary_proxies import OwnedProxies, RedirectBody, TemporaryProxyBody
+from raftchaos.cluster.messages.temporary_proxies import OwnedProxies, TemporaryProxyBody, UpstreamBody
 from raftchaos.common import limits
 from raftchaos.common.identity.roles import Role
 from raftchaos.experiments.results import tasks
@@ -257,11 +257,11 @@ ROUTES: Final[tuple[Route, ...]] = (
     ),
     _api(
         "POST",
-        "/temporary-proxies/{name}/redirect",
+        "/temporary-proxies/{name}/upstream",
         Role.ADMIN,
-        temporary_proxies.redirect,
+        temporary_proxies.set_upstream,
         faults.ProxyView,
-        body=RedirectBody,
+        body=UpstreamBody,
     ),
     _api("POST", "/proxy-owners/{id}/renew", Role.ADMIN, temporary_proxies.renew, OwnedProxies),
     _api("DELETE", "/proxy-owners/{id}", Role.ADMIN, temporary_proxies.release, cluster.RemovalResponse),

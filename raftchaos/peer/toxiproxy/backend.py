@@ -92,7 +92,7 @@ class PeerToxiproxyBackend:
 def refuse_tls(proxy: ProxyRecord) -> None:
     """Raise `Refused` for a proxy with TLS.
 
-    Such a proxy sees decrypted traffic, so redirecting it to another server would expose its clients' credentials.
+    Such a proxy sees decrypted traffic, so pointing it at another server would expose its clients' credentials.
     """
     if proxy.sees_decrypted_traffic:
         message = f"the proxy {proxy.name} uses TLS, so this API can change only its toxics"

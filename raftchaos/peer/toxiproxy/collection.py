@@ -285,7 +285,7 @@ class ProxyCollection:
         """Store a toxic, and inject or update its fault unless the proxy is unbound.
 
         If the proxy decrypts TLS, a toxic with free text is refused. Such text could let an unauthenticated client
-        inspect or redirect the decrypted traffic.
+        inspect or divert the decrypted traffic.
         """
         text_attributes = toxic.text_attributes()
         if text_attributes and any(

@@ -90,7 +90,7 @@ class Toxic:
         """Return the names of the attributes that contain free text.
 
         Free text is a security risk. A pattern that matches requests can reveal their contents, and an injected HTTP
-        header can redirect requests. Numbers and enumerated values can do neither.
+        header can divert requests. Numbers and enumerated values can do neither.
         """
         if self.type not in EXTENSION_TYPES:
             return []

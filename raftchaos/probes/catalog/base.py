@@ -187,7 +187,7 @@ def validate_secret_transport(
 class WebParameters(SpecModel):
     """The parameters of any probe that sends HTTP requests."""
 
-    url: Annotated[Url, "URL, such as http://shop.example:8080/health; redirects are not followed."]
+    url: Annotated[Url, "URL, such as http://shop.example:8080/health; HTTP redirects are not followed."]
     headers: Annotated[
         ProbeHeaders | None,
         "Request headers, by name. A value may be `{valueFrom: NAME}`, which refers to a secret on the peer that runs "

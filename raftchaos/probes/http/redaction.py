@@ -50,7 +50,7 @@ def redact_response(response: HttpResponse, secrets: Iterable[str]) -> HttpRespo
 
 
 def redact_location(response: HttpResponse, values: Iterable[str]) -> HttpResponse:
-    """Redact the path segments of a redirect's target that are among the values, because the baseline stores it."""
+    """Redact the path segments of an HTTP redirect's target that are among the values, as the baseline stores it."""
     location = response.headers.get("Location")
     if location is None:
         return response

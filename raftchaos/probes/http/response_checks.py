@@ -12,7 +12,7 @@ user has said nothing. The baseline is the shape of the good responses before th
 | a sign of an error, an empty body, a prefix  | a `body` without `complete`                           |
 | valid JSON, the end of a page or of a stream | (always compared)                                     |
 
-Until there is a baseline, a response needs a 2xx status, or must be the redirect with which a form confirms a
+Until there is a baseline, a response needs a 2xx status, or must be the HTTP redirect with which a form confirms a
 submission. Nothing here performs I/O.
 """
 
@@ -50,7 +50,7 @@ Expectation = ResponseExpected | HttpExpected
 _SUCCESS_CLASS: Final = "2xx"
 _READ_METHODS: Final = ("GET", "HEAD", "OPTIONS")
 _CONFIRMING_REDIRECTS: Final = (302, 303)
-"""The statuses of the Post/Redirect/Get pattern. Other redirects mean that the request must be sent elsewhere."""
+"""The statuses of the Post/Redirect/Get pattern. Other HTTP redirects mean that the request must be sent elsewhere."""
 
 
 class ResponseChecker:
@@ -100,7 +100,8 @@ def check_response(
 
     Args:
         baseline: The shape of the good responses to the same request before the first fault, if it is known.
-        may_redirect: Whether a redirect can confirm the request if there is neither a baseline nor an expected status.
+        may_redirect: Whether an HTTP redirect can confirm the request if there is neither a baseline nor an expected
+            status.
 
     Raises:
         ProbeUnavailableError: The expectation about the body could not be evaluated.
@@ -139,7 +140,7 @@ def _check_status(
         patterns = (_SUCCESS_CLASS,)
     if str(response.status) in patterns or _status_class(response.status) in patterns:
         return None
-    # A redirect is reported, not followed: it might loop, or lead to another service.
+    # An HTTP redirect is reported, not followed: it might loop, or lead to another service.
     return UnexpectedStatus(response.status, patterns, response_shape.redirect_target(response), baseline_statuses)
 
 

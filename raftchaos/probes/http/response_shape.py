@@ -1,8 +1,8 @@
 """Derives the shape of an HTTP response, and compares a response with the shape of earlier ones.
 
 A *shape* holds the properties that good responses have in common (see `raftchaos.probes.results.response_shapes`). It
-ignores content, so a fallback page or a shorter list has the same shape as the usual response. A redirect to a login
-page, an error message or half a response does not.
+ignores content, so a fallback page or a shorter list has the same shape as the usual response. An HTTP redirect to a
+login page, an error message or half a response does not.
 
 All functions are pure, and their time is linear in the size of the response.
 """
@@ -107,11 +107,11 @@ def _body_shape(response: HttpResponse) -> BodyShape:
     )
 
 
-# ---- Redirects
+# ---- HTTP redirects
 
 
 def redirect_target(response: HttpResponse) -> str | None:
-    """Return the target of a redirect without the parts that vary or may be secret, or None for any other response.
+    """Return the target of an HTTP redirect without its varying or secret parts, or None for other responses.
 
     For example, `/orders/17/?token=x` becomes `/orders/{id}`. A host is kept only if its name has no digits, because
     addresses and numbered hosts differ between the replicas of a service.
@@ -127,7 +127,7 @@ def redirect_target(response: HttpResponse) -> str | None:
 
 
 def is_usual_target(baseline: ResponseShape, target: str) -> bool:
-    """Return whether a redirect target occurs in the baseline.
+    """Return whether an HTTP redirect target occurs in the baseline.
 
     A short random identifier sometimes has no digit, so `/orders/qhzkwe` matches `/orders/{id}`. `/orders/new` and
     `/orders/failed` do not. A login page or an error page matches only itself, and not even a wildcard.
@@ -141,7 +141,7 @@ def is_usual_target(baseline: ResponseShape, target: str) -> bool:
 
 
 def redirects_to_login(response: HttpResponse) -> bool:
-    """Return whether the target of a redirect is named like a login page."""
+    """Return whether the target of an HTTP redirect is named like a login page."""
     _, path = _split_location(response)
     return _LOGIN_PATH.search(path) is not None
 
@@ -170,7 +170,7 @@ def compare_media_type(baseline: BodyShape, response: HttpResponse) -> MediaType
 
 
 def compare_reported_errors(baseline: ResponseShape, response: HttpResponse) -> ErrorInResponse | None:
-    """Check that a response reports no error in its JSON, at the end of its stream, or in its redirect's query."""
+    """Check that a response reports no error in its JSON, at the end of its stream, or in its HTTP redirect's query."""
     return _first_new_sign(baseline, response, _reported_errors(response))
 
 

@@ -91,7 +91,7 @@ class _Login:
 
 
 def _check_login_response(_index: int, request: SequenceRequest, response: HttpResponse) -> RequestFailure | None:
-    """Check a response of a login, which has no baseline. Any of its requests may be answered with a redirect."""
+    """Check a response of a login, which has no baseline. Any of its requests may be answered with an HTTP redirect."""
     expected = request.expect or ResponseExpected()
     return check_response(replace(expected, status=expected.status or ["2xx", "3xx"]), response)
 
@@ -99,7 +99,7 @@ def _check_login_response(_index: int, request: SequenceRequest, response: HttpR
 def _blames_client(response: HttpResponse | None) -> bool:
     """Return whether a wrong response may be due to the credentials or the session.
 
-    Services reject a session with 401 or 403, but also with a redirect, with 400 or 404, or with a login page.
+    Services reject a session with 401 or 403, but also with an HTTP redirect, with 400 or 404, or with a login page.
     """
     if response is None:
         return False

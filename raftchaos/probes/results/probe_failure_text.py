@@ -67,7 +67,7 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.UnexpectedStatus():
             return _describe_status(failure)
         case probe_failures.RedirectChanged():
-            before = f"a redirect to {' or '.join(failure.baseline)}" if failure.baseline else "no redirect"
+            before = f"an HTTP redirect to {' or '.join(failure.baseline)}" if failure.baseline else "no HTTP redirect"
             return f"got status {failure.status} to {failure.actual}; before the fault: {before}"
         case probe_failures.MediaTypeChanged():
             before = " or ".join(media_type or _NO_MEDIA_TYPE for media_type in failure.baseline)
@@ -282,7 +282,7 @@ def _describe_status(failure: probe_failures.UnexpectedStatus) -> str:
         actual += f" to {failure.redirect}"
     if failure.baseline:
         return f"got {actual}; before the fault: {' or '.join(failure.baseline)}"
-    advice = "" if failure.redirect is None else " (redirects are not followed: add a login, or set expect.status)"
+    advice = "" if failure.redirect is None else " (HTTP redirects are not followed: add a login, or set expect.status)"
     return f"got {actual}, expected {' or '.join(failure.expected)}{advice}"
 
 

@@ -190,13 +190,13 @@ class UnexpectedStatus(ServiceFailure, frozen=True, tag="unexpectedStatus"):
     actual: Count
     expected: FailureTexts
     redirect: FailureText | None = None
-    """The target of a redirect, without identifiers and query. Redirects are not followed."""
+    """The target of an HTTP redirect, without identifiers and query. HTTP redirects are not followed."""
     baseline: FailureTexts = ()
     """The statuses before the first fault, if `expected` was derived from them rather than stated by the user."""
 
 
 class RedirectChanged(ServiceFailure, frozen=True, tag="redirectChanged"):
-    """A redirect leads elsewhere than the redirects before the first fault (`baseline`)."""
+    """An HTTP redirect leads elsewhere than those before the first fault (`baseline`)."""
 
     status: Count
     actual: FailureText

@@ -21,9 +21,9 @@ from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64, Count, Record
 
 MAX_VARIANTS: Final = 3
-"""The number of different redirect targets or media types that a shape lists. More are replaced by a wildcard."""
+"""The number of different HTTP redirect targets or media types that a shape lists. More are replaced by a wildcard."""
 MAX_LABEL_LENGTH: Final = 60
-"""The maximum length of a redirect target, a media type or an end marker."""
+"""The maximum length of an HTTP redirect target, a media type or an end marker."""
 MAX_FINGERPRINT_LENGTH: Final = 128
 WILDCARD: Final = "*"
 """The last character of a label that matches every label with the same beginning."""
@@ -94,9 +94,9 @@ class ResponseShape(Record, frozen=True, array_like=True):
 
     statuses: Annotated[tuple[_Status, ...], Meta(max_length=_MAX_STATUSES)]
     redirects: _Labels = ()
-    """The targets of the redirects, with placeholders instead of identifiers, such as `/orders/{id}`."""
+    """The targets of the HTTP redirects, with placeholders instead of identifiers, such as `/orders/{id}`."""
     body: BodyShape | None = None
-    """The shape of the bodies, or None if all responses were redirects, whose bodies do not matter."""
+    """The shape of the bodies, or None if all responses were HTTP redirects, whose bodies do not matter."""
     error_signs: Count = 0
     """The union of the `ErrorSignKind` flags of all responses. Such signs are usual for this request."""
     count: Count = 1
@@ -137,7 +137,7 @@ def merge_baselines(first: ResponseBaseline, second: ResponseBaseline) -> Respon
 
 
 def matches_label(patterns: Iterable[str], label: str) -> bool:
-    """Return whether a redirect target or media type is among `patterns`, which may end with `WILDCARD`."""
+    """Return whether an HTTP redirect target or media type is among `patterns`, which may end with `WILDCARD`."""
     return any(
         label.startswith(pattern.removesuffix(WILDCARD)) if pattern.endswith(WILDCARD) else label == pattern
         for pattern in patterns

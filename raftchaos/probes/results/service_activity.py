@@ -72,7 +72,7 @@ class RouteActivity(Record, frozen=True, array_like=True, gc=False):
     oldest_pending_ms: Count = 0
     """The age of the oldest of them."""
     declined: Count = 0
-    """How many of the `good` answers were client errors or redirects, such as 404, or one to a login page."""
+    """How many of the `good` answers were client errors or HTTP redirects, such as 404, or one to a login page."""
 
     @property
     def ended(self) -> int:

@@ -33,7 +33,7 @@ class LoadParameters(SpecModel):
 
     url: Annotated[
         LoadUrl | None,
-        "URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed.",
+        "URL of the requests, such as http://shop.example:8080/checkout; HTTP redirects are not followed.",
     ] = None
     address: Annotated[
         Address | None, "HOST:PORT to use instead of a URL; each request only opens and closes a connection."

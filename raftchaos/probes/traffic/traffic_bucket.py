@@ -209,7 +209,7 @@ class TrafficBucket(Struct):
     request_periods: list[RequestPeriod] = field(default_factory=list)
     """In a load's bucket, when the requests that have ended were in progress, on the boot clock."""
     statuses: Annotated[dict[_Name, StatusCounts], _ENDPOINT_LIMIT] = field(default_factory=dict)
-    """The redirects and client errors of each endpoint that had any, and of `ALL_ENDPOINTS`."""
+    """The HTTP redirects and client errors of each endpoint that had any, and of `ALL_ENDPOINTS`."""
     call_units: _CallUnits = field(default_factory=dict)
     """What the requests of each entry of `proxies` are."""
     failures: FailureCounts = ()

@@ -178,14 +178,14 @@ class TemporaryProxyPool:
         await self._resources.process.add_proxy(spec, *sockets)
         return proxy
 
-    async def prepare_redirect(self, proxy: TemporaryProxy, upstream: str) -> PreparedProxy:
-        """Return the argument for `redirect`. Raises as `prepare`, and `Refused` for an upstream of another kind."""
+    async def prepare_upstream(self, proxy: TemporaryProxy, upstream: str) -> PreparedProxy:
+        """Return the argument for `set_upstream`. Raises as `prepare`, and `Refused` for another kind of upstream."""
         prepared = await self.prepare(dataclasses.replace(proxy.request, upstream=upstream))
         if _kind_of(upstream) != _kind_of(proxy.spec.upstream):
             raise Refused(f"the proxy {proxy.spec.name} cannot change from {proxy.spec.upstream} to {upstream}")
         return prepared
 
-    async def redirect(self, proxy: TemporaryProxy, prepared: PreparedProxy) -> None:
+    async def set_upstream(self, proxy: TemporaryProxy, prepared: PreparedProxy) -> None:
         """Send the new connections of a proxy to another upstream. Its name, addresses and faults stay."""
         spec = replace(prepared.spec, name=proxy.spec.name, listen=proxy.spec.listen)
         await self._resources.process.add_proxy(spec, *proxy.sockets)

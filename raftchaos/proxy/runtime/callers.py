@@ -11,6 +11,7 @@ import socket
 import struct
 from typing import Final
 
+from raftchaos.common.network.nat import PORTS
 from raftchaos.common.network.netlink_codec import (
     NETFILTER_HEADER,
     NFNL_SUBSYS_NFTABLES,
@@ -20,7 +21,6 @@ from raftchaos.common.network.netlink_codec import (
     find_attribute,
     parse_messages,
 )
-from raftchaos.common.network.redirect import PORTS
 from raftchaos.common.system.users import User
 from raftchaos.proxy.spec.redirects import CallerMaps
 

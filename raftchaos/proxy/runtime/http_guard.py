@@ -8,7 +8,7 @@ import socket
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.common.network.redirect import destination_before_nat
+from raftchaos.common.network.nat import destination_before_nat
 from raftchaos.proxy.protocols.first_bytes import FirstBytes, ShownProtocol
 from raftchaos.proxy.runtime.callers import CallerTable
 from raftchaos.proxy.runtime.http_query import answers_https

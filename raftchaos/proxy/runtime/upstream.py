@@ -24,7 +24,7 @@ from aiohappyeyeballs import AddrInfoType, start_connection
 from raftchaos.common import limits
 from raftchaos.common.network.address import parse_service
 from raftchaos.common.network.forward_proxy import ForwardProxy
-from raftchaos.common.network.redirect import destination_before_nat
+from raftchaos.common.network.nat import destination_before_nat
 from raftchaos.common.system.portability import nonblocking_unix_socket, short_socket_path
 from raftchaos.common.system.users import User, create_tcp_socket_as
 from raftchaos.proxy.runtime.callers import CallerTable

@@ -251,7 +251,7 @@ def _hides_lost_write(race: Run, sender: int, knowledge: Knowledge) -> bool:
     main_tables = {resource_of(write.example) for write in essential_writes(profile, knowledge.classifier)}
     is_lost = bool(main_tables) and main_tables.isdisjoint(map(resource_of, race.effect.all_writes))
     outcome = race.outcomes[sender]
-    # A redirect may leave an error message for the next page, which a race does not read.
+    # An HTTP redirect may leave an error message for the next page, which a race does not read.
     is_final = outcome.status == profile.outcome.status and (outcome.status or 0) < HTTPStatus.MULTIPLE_CHOICES
     response = replace(race.history, outcome=outcome, recovery=Recovery(content=profile.outcome.content))
     return is_lost and is_final and claim_of(response, profile, knowledge.settings) is Claim.SUCCESS

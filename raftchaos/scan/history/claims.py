@@ -36,7 +36,7 @@ def claim_of(history: History, profile: RequestProfile, settings: ScanSettings) 
         return Claim.SUCCESS
     if not outcome.is_good or _has_other_message(history, profile):
         return Claim.NO_SUCCESS if is_rejected else Claim.UNCLEAR
-    # A flow that fails may only have missed the data. But a redirect can leave an error message for the next page.
+    # A flow that fails may only have missed the data. But an HTTP redirect can leave an error for the next page.
     is_redirect = (outcome.status or 0) >= HTTPStatus.MULTIPLE_CHOICES
     return Claim.UNCLEAR if is_redirect and outcome.client_failure is not None else Claim.SUCCESS
 

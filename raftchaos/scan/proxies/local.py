@@ -110,13 +110,13 @@ class LocalProxies:
             if upstream not in self._by_upstream:
                 self._by_upstream[upstream] = (await self._pool.start(prepared)).endpoint
 
-    async def redirect(self, name: str, upstream: str) -> ProxyEndpoint:
+    async def set_upstream(self, name: str, upstream: str) -> ProxyEndpoint:
         proxy = self._pool.proxies.get(name)
         if proxy is None:
             raise NotFound(f"the scan has no temporary proxy {name}")
-        prepared = await self._pool.prepare_redirect(proxy, upstream)
+        prepared = await self._pool.prepare_upstream(proxy, upstream)
         async with self._lock:
-            await self._pool.redirect(proxy, prepared)
+            await self._pool.set_upstream(proxy, prepared)
             self._by_upstream = {key: other for key, other in self._by_upstream.items() if other.name != name}
             self._by_upstream[upstream] = proxy.endpoint
         return proxy.endpoint

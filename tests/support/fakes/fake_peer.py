@@ -447,9 +447,9 @@ class FakeTemporaryProxies:
     """Temporary proxies that are only described, not started."""
 
     async def open(self, request: TemporaryProxyBody) -> ProxyRecord:
-        return await self.redirect(request.owner, request.name, request.upstream)
+        return await self.set_upstream(request.owner, request.name, request.upstream)
 
-    async def redirect(self, owner: str, name: str, upstream: str) -> ProxyRecord:
+    async def set_upstream(self, owner: str, name: str, upstream: str) -> ProxyRecord:
         return ProxyRecord(name, "127.0.0.1:1", upstream, None, is_temporary=True, listen_ipv6="[::1]:1")
 
     def renew(self, owner: str) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""Tests of `raftchaos exec`: which host names it redirects to the proxies of its peer where capture is unavailable."""
+"""Tests of `raftchaos exec`: which host names it points at the proxies of its peer where capture is unavailable."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def proxy(listen: str, upstream: str, own_certificate: str = "") -> ProxyView:
         ("127.1.0.1:443", "", "", None),  # A spare port of a cluster.
     ],
 )
-def test_only_hosts_with_a_suitable_proxy_are_redirected(
+def test_only_hosts_with_a_suitable_proxy_are_pointed_at_it(
     raftchaos: Callable[..., CliResult],
     monkeypatch: pytest.MonkeyPatch,
     listen: str,
@@ -82,7 +82,7 @@ def test_all_ports_of_a_host_are_at_one_address(
     assert exec_arguments[1] == {"api.pay.test": "127.1.0.1"}
 
 
-def test_a_proxy_created_through_the_toxiproxy_api_redirects_no_host(
+def test_a_proxy_created_through_the_toxiproxy_api_serves_no_host(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     exec_arguments: list[object] = []

@@ -35,7 +35,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.UnexpectedStatus(502, ("2xx", "404")), "got status 502, expected 2xx or 404"),
     (
         probe_failures.UnexpectedStatus(302, ("200",), redirect="/login"),
-        "got status 302 to /login, expected 200 (redirects are not followed: add a login, or set expect.status)",
+        "got status 302 to /login, expected 200 (HTTP redirects are not followed: add a login, or set expect.status)",
     ),
     (
         probe_failures.UnexpectedStatus(302, ("2xx",), redirect="/login", baseline=("200",)),
@@ -43,7 +43,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (
         probe_failures.RedirectChanged(302, "/login", ("/orders/{id}",)),
-        "got status 302 to /login; before the fault: a redirect to /orders/{id}",
+        "got status 302 to /login; before the fault: an HTTP redirect to /orders/{id}",
     ),
     (probe_failures.MediaTypeChanged("text/html", ("",)), "got text/html; before the fault: no content type"),
     (

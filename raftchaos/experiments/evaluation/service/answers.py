@@ -3,8 +3,8 @@
 A request is *bad* if it failed or was late. Only a route that worked before the faults can prove a failure, but bad
 requests of any route rule out that the service has survived.
 
-Some services hide the loss of a dependency behind a 401, a 404 or a redirect. Such *declined* requests count as failed
-in a second in which they are the majority of a route that usually has few.
+Some services hide the loss of a dependency behind a 401, a 404 or an HTTP redirect. Such *declined* requests count as
+failed in a second in which they are the majority of a route that usually has few.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ import os
 from aiohttp import web
 
 from raftchaos.cluster.messages.cluster import RemovalResponse
-from raftchaos.cluster.messages.temporary_proxies import OwnedProxies, RedirectBody, TemporaryProxyBody
+from raftchaos.cluster.messages.temporary_proxies import OwnedProxies, TemporaryProxyBody, UpstreamBody
 from raftchaos.common.errors import Forbidden
 from raftchaos.common.identity.callers import CALLER, SOCKET
 from raftchaos.common.network.address import UNIX_PREFIX, is_loopback
@@ -29,11 +29,11 @@ async def open_proxy(context: Context, request: web.Request) -> web.StreamRespon
     return json_response(proxy_view(context.services.name, proxy, context.envelope_after_write), status=201)
 
 
-async def redirect(context: Context, request: web.Request) -> web.StreamResponse:
+async def set_upstream(context: Context, request: web.Request) -> web.StreamResponse:
     """Send the new connections of a temporary proxy to another upstream."""
-    body = await parse_body(request, RedirectBody)
+    body = await parse_body(request, UpstreamBody)
     _check_caller(request, body.upstream)
-    proxy = await context.services.temporary_proxies.redirect(body.owner, request.match_info["name"], body.upstream)
+    proxy = await context.services.temporary_proxies.set_upstream(body.owner, request.match_info["name"], body.upstream)
     return json_response(proxy_view(context.services.name, proxy, context.envelope_after_write))
 
 

@@ -325,7 +325,7 @@ class ProgramFlow(LoggedCommand):
         return Route(is_reusable=True)
 
     def record_untouched(self, destination: str, reason: UntouchedReason) -> None:
-        """Note a connection that cannot be redirected, such as one from a container."""
+        """Note a connection that cannot be captured, such as one from a container."""
         self._traffic.record_untouched(destination, reason)
         if len(self.other_destinations) < _MAX_LISTED_DESTINATIONS:
             self.other_destinations[destination] = False

@@ -182,7 +182,7 @@ async def fetch_document(
         async with asyncio.timeout(deadline - time.monotonic()), http_session() as session:
             while True:
                 try:
-                    # A redirect could take the headers to another host.
+                    # An HTTP redirect could take the headers to another host.
                     async with session.get(url, headers=headers, allow_redirects=False) as response:
                         if response.status == HTTPStatus.OK:
                             return await _read_body(response, max_bytes)

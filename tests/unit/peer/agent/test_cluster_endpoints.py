@@ -26,13 +26,13 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.usefixtures("forked_proxies")
 
 
-async def serve_redirect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Redirect a client to the address that its request names."""
+async def serve_moved(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Answer MOVED, with the address that its request names."""
     with contextlib.closing(writer):
         writer.write(b"-MOVED 1 %s\r\n" % (await reader.readline()).split()[1])
 
 
-async def redirect_target(proxy: str, server: str) -> str:
+async def moved_to(proxy: str, server: str) -> str:
     reader, writer = await asyncio.open_connection(*parse_address(proxy))
     with contextlib.closing(writer):
         writer.write(f"GET {server}\r\n".encode())
@@ -46,7 +46,7 @@ async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
     plane = ProxySupervisor(tmp_path / "proxy", SystemClock())
     proxies = ProxyManager(tmp_path, control=plane)
     async with (
-        await asyncio.start_server(serve_redirect, "127.0.0.1", 0) as server,
+        await asyncio.start_server(serve_moved, "127.0.0.1", 0) as server,
         contextlib.AsyncExitStack() as stack,
     ):
         upstream = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
@@ -54,8 +54,8 @@ async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
         stack.push_async_callback(plane.stop)
         stack.callback(proxies.close)
         entry = (await proxies.add("db", "127.0.0.1:0", upstream, cluster=cluster)).listen
-        assert [await redirect_target(entry, address) for address in ("z:1", upstream, "a:1")] == [first, second, "a:1"]
-        assert await redirect_target(second, "z:1") == first
+        assert [await moved_to(entry, address) for address in ("z:1", upstream, "a:1")] == [first, second, "a:1"]
+        assert await moved_to(second, "z:1") == first
         file = tmp_path / "cluster-db.msgpack"
         await until(lambda: (read_record(file, CLUSTER_SERVERS, AnnouncedServers) or AnnouncedServers()).problems, 60)
         records = await proxies.records()
@@ -69,7 +69,7 @@ async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
         assert plane.pid is not None
         os.kill(plane.pid, signal.SIGKILL)
         await until(lambda: plane.restarts == 1, 60)
-        assert await redirect_target(second, upstream) == second
+        assert await moved_to(second, upstream) == second
 
         await plane.stop()
         proxies.close()
@@ -79,12 +79,12 @@ async def test_a_server_keeps_its_port(tmp_path: Path) -> None:
         stack.push_async_callback(plane.stop)
         stack.callback(proxies.close)
         await proxies.open()
-        assert await redirect_target(second, upstream) == second
+        assert await moved_to(second, upstream) == second
 
         await proxies.remove("db")
         assert await plane.stats() == {}
         entry = (await proxies.add("db", "127.0.0.1:0", upstream, cluster=cluster)).listen
-        assert await redirect_target(entry, "a:1") == first
+        assert await moved_to(entry, "a:1") == first
 
 
 async def test_a_cluster_gets_all_its_ports_and_names_or_none(tmp_path: Path) -> None:
@@ -108,7 +108,7 @@ async def test_a_client_cannot_reach_the_peer_through_an_announced_address(tmp_p
     cluster, _ = spare_ports(2)
     plane = ProxySupervisor(tmp_path / "proxy", SystemClock())
     async with contextlib.AsyncExitStack() as stack:
-        server = await stack.enter_async_context(await asyncio.start_server(serve_redirect, "127.0.0.1", 0))
+        server = await stack.enter_async_context(await asyncio.start_server(serve_moved, "127.0.0.1", 0))
         peer_socket = stack.enter_context(listen_on("127.0.0.1:0"))
         proxies = ProxyManager(tmp_path, control=plane, forbidden_ports=[peer_socket.getsockname()[1]])
         await plane.start()
@@ -118,7 +118,7 @@ async def test_a_client_cannot_reach_the_peer_through_an_announced_address(tmp_p
         entry = (await proxies.add("db", "127.0.0.1:0", upstream, cluster=cluster)).listen
         for target in (f"localhost:{peer_socket.getsockname()[1]}", "169.254.169.254:80"):
             with pytest.raises((ConnectionError, IndexError)):
-                await redirect_target(await redirect_target(entry, target), "a:1")
+                await moved_to(await moved_to(entry, target), "a:1")
         with pytest.raises(BlockingIOError):
             peer_socket.accept()
         file = tmp_path / "cluster-db.msgpack"
@@ -130,7 +130,7 @@ async def test_no_proxy_relays_to_the_peer_or_to_itself_and_a_changed_config_tak
     cluster, ports = spare_ports(2)
     plane = ProxySupervisor(tmp_path / "proxy", SystemClock())
     async with contextlib.AsyncExitStack() as stack:
-        server = await stack.enter_async_context(await asyncio.start_server(serve_redirect, "127.0.0.1", 0))
+        server = await stack.enter_async_context(await asyncio.start_server(serve_moved, "127.0.0.1", 0))
         upstream = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
         peer_socket = stack.enter_context(listen_on("127.0.0.1:0"))
         peer_port = peer_socket.getsockname()[1]
@@ -145,13 +145,13 @@ async def test_no_proxy_relays_to_the_peer_or_to_itself_and_a_changed_config_tak
             return {record.name: record.listen for record in proxies.records_without_stats()}
 
         addresses = await start_main_process(f"0.0.0.0:{peer_port}")
-        spare_port_of_itself = await redirect_target(addresses["db"], f"0.0.0.0:{ports[0]}")
+        spare_port_of_itself = await moved_to(addresses["db"], f"0.0.0.0:{ports[0]}")
         for proxy in (addresses["plain"], spare_port_of_itself):
             with pytest.raises((ConnectionError, IndexError)):
-                await redirect_target(proxy, "a:1")
+                await moved_to(proxy, "a:1")
         with pytest.raises(BlockingIOError):
             peer_socket.accept()
         assert (await plane.stats())["db-1"].upstream_errors == 1
 
         assert await start_main_process(upstream) == addresses
-        assert await redirect_target(addresses["plain"], "a:1") == "a:1"
+        assert await moved_to(addresses["plain"], "a:1") == "a:1"

@@ -109,7 +109,7 @@ def address_of(server: asyncio.Server) -> str:
     return f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
 
 
-async def test_one_proxy_serves_both_ip_families_and_keeps_its_faults_when_redirected(real_node: Node) -> None:
+async def test_one_proxy_serves_both_ip_families_and_keeps_its_faults_with_a_new_upstream(real_node: Node) -> None:
     async with (
         await asyncio.start_server(partial(reply_with, b"+old\r\n"), "127.0.0.1", 0) as old_server,
         await asyncio.start_server(partial(reply_with, b"+new\r\n"), "127.0.0.1", 0) as new_server,
@@ -118,7 +118,7 @@ async def test_one_proxy_serves_both_ip_families_and_keeps_its_faults_when_redir
         addresses = list(filter(None, (proxy.listen, proxy.listen_ipv6)))
         assert {await ping(address) for address in addresses} == {b"+old\r\n"}
         await real_node.refuse_connections()
-        await real_node.proxies.temporary.redirect("first", "redis", address_of(new_server))
+        await real_node.proxies.temporary.set_upstream("first", "redis", address_of(new_server))
         assert {await ping(address) for address in addresses} == {b""}
         await real_node.control.revert("refuse")
         assert {await ping(address) for address in addresses} == {b"+new\r\n"}
@@ -140,7 +140,7 @@ async def test_a_unix_socket_is_reached_only_through_a_private_unix_socket(real_
         assert await ping(proxy.listen) == b"+PONG\r\n"
     other_proxy = await real_node.open("127.0.0.1:6379", name="other")
     with pytest.raises(Refused):
-        await real_node.proxies.temporary.redirect("first", other_proxy.name, proxy.upstream)
+        await real_node.proxies.temporary.set_upstream("first", other_proxy.name, proxy.upstream)
     await real_node.proxies.temporary.release("first")
     assert real_node.proxies.names() == ()
     assert socket_file not in list(socket_file.parent.iterdir())
@@ -154,7 +154,7 @@ async def test_names_are_valid_and_unique_and_nothing_is_stored(node: Node) -> N
     with pytest.raises(Refused):
         await node.proxies.add("redis-2", "127.0.0.1:0", "127.0.0.1:1")
     with pytest.raises(NotFound):
-        await node.proxies.temporary.redirect("second", "redis-2", "127.0.0.1:3")
+        await node.proxies.temporary.set_upstream("second", "redis-2", "127.0.0.1:3")
     await node.proxies.save()
     assert ProxyManager(node.folder / "data", control=node.control).names() == ("redis",)
 

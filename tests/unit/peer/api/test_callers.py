@@ -451,6 +451,6 @@ async def test_a_token_gives_no_access_to_unix_sockets(secured: SecuredPeer) -> 
     for upstream, expected_status in (("127.0.0.1:5432", 201), ("unix:/run/postgresql/.s.PGSQL.5432", 403)):
         body = {"owner": "me", "name": "postgresql", "upstream": upstream}
         assert (await secured.ask("POST", f"{API}/temporary-proxies", json=body, headers=admin))[0] == expected_status
-    redirect = {"owner": "me", "upstream": "unix:/run/docker.sock"}
-    path = f"{API}/temporary-proxies/postgresql/redirect"
-    assert (await secured.ask("POST", path, json=redirect, headers=admin))[0] == 403
+    change = {"owner": "me", "upstream": "unix:/run/docker.sock"}
+    path = f"{API}/temporary-proxies/postgresql/upstream"
+    assert (await secured.ask("POST", path, json=change, headers=admin))[0] == 403

@@ -38,7 +38,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("GET", "/proxies"): ("", None),
         ("DELETE", "/proxies/{name}"): ("orders", None),
         ("POST", "/temporary-proxies"): ("", {"owner": "me", "name": "redis", "upstream": "127.0.0.1:6379"}),
-        ("POST", "/temporary-proxies/{name}/redirect"): ("redis", {"owner": "me", "upstream": "127.0.0.1:6380"}),
+        ("POST", "/temporary-proxies/{name}/upstream"): ("redis", {"owner": "me", "upstream": "127.0.0.1:6380"}),
         ("POST", "/proxy-owners/{id}/renew"): ("me", None),
         ("DELETE", "/proxy-owners/{id}"): ("me", None),
         ("GET", "/faults"): ("", None),

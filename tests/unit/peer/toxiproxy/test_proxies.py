@@ -270,7 +270,7 @@ async def test_tls_proxies_cannot_be_changed_without_credentials(
         ("http_error", {"sample": {"percent": 50, "by": "header:Authorization"}}),
     ],
 )
-async def test_toxics_cannot_read_or_redirect_tls_traffic(api: ToxiproxyApiDriver, type_: str, attributes: Any) -> None:
+async def test_toxics_cannot_read_or_divert_tls_traffic(api: ToxiproxyApiDriver, type_: str, attributes: Any) -> None:
     await api.node.add("pay", "127.0.0.1:0", "https://pay.test")
     harmless = {"statusCode": 429} | ({"headers": {"Retry-After": "2"}, "pattern": "burst"} if "error" in type_ else {})
     first = {"name": "first", "type": type_, "attributes": harmless}

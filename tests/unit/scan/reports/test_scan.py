@@ -276,7 +276,7 @@ def test_the_random_ports_of_a_test_command_do_not_hide_a_remote_destination() -
     [
         ("remote", Gap.NOT_CONCURRENT, Verdict.PASSED),
         ("no_proxy", Gap.NOT_CONCURRENT, Verdict.INCONCLUSIVE),
-        ("not_redirectable", Gap.NOT_CONCURRENT, Verdict.INCONCLUSIVE),
+        ("not_capturable", Gap.NOT_CONCURRENT, Verdict.INCONCLUSIVE),
         ("remote", Gap.FAULT_REFUSED, Verdict.INCONCLUSIVE),
     ],
 )

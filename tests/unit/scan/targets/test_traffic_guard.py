@@ -139,7 +139,7 @@ async def test_a_question_without_an_answer_is_refused(monkeypatch: pytest.Monke
 async def test_a_connection_past_the_relay_needs_permission_unless_it_is_local_or_for_dns() -> None:
     async with guarded() as network:
         for address in ("127.0.0.1:5432", "203.0.113.7:53", "connections of sudo", "203.0.113.7:5432"):
-            network.guard.service.record_untouched(address, UntouchedReason.NOT_REDIRECTABLE)
+            network.guard.service.record_untouched(address, UntouchedReason.NOT_CAPTURABLE)
         await until(lambda: bool(network.guard.unallowed))
         assert str((await network.refusal()).hint).endswith(": --allow-traffic bank.example:5432")
 

@@ -1,4 +1,4 @@
-"""The redirect of outbound TCP connections to a local port, which pod faults and the Compose sidecar share.
+"""The NAT rules that divert outbound TCP connections to a local port, for redirects and for the Compose sidecar.
 
 Each part of a rule has two forms. The peer passes the text to the program `nft`. The sidecar's image lacks that
 program, so it sends the kernel's expressions (linux/netfilter/nf_tables.h). It can import only the standard library.
@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from typing import Final
 
 PROXY_SOCKET_MARK: Final = 0x72616670
-"""The firewall mark of the connections that raftchaos itself opens, which are not redirected."""
-REDIRECT_PRIORITY: Final = -50
-"""The priority of the redirect's chain. It follows the NAT rules of a service mesh, whose policies thus still apply."""
+"""The firewall mark of the connections that raftchaos itself opens, which are not diverted."""
+NAT_PRIORITY: Final = -50
+"""The priority of the rules' chain. It follows the NAT rules of a service mesh, whose policies thus still apply."""
 NFPROTO_BY_IP_VERSION: Final = {4: b"\x02", 6: b"\x0a"}
 ADDRESS_BYTES_BY_IP_VERSION: Final = {4: 4, 6: 16}
 PORTS: Final = struct.Struct("!H2xH2x")
@@ -95,7 +95,7 @@ def to_network(cidr: str) -> Rule:
     return Rule(text, (*_has_version(network.version), _destination(network.version), *comparison))
 
 
-def redirect_to(port: int) -> Rule:
+def divert_to(port: int) -> Rule:
     """Send the connection to a port on loopback."""
     load_port = _expression("immediate", dreg=_REGISTER, data=[port.to_bytes(2)])
     return Rule(f"redirect to :{port}", (load_port, _expression("redir", reg_proto_min=_REGISTER)))
@@ -123,7 +123,7 @@ def record_in(set_name: str, ip_version: int) -> Rule:
 
 def destination_before_nat(client: socket.socket) -> tuple[str, int]:
     """Return the address to which a client connected before NAT, in the family of its socket. Raises OSError."""
-    # NAT redirects IPv4 clients to 127.x.x.x, which a dual-stack socket reports with the prefix "::ffff:".
+    # NAT diverts IPv4 clients to 127.x.x.x, which a dual-stack socket reports with the prefix "::ffff:".
     mapped_prefix, ipv4_loopback, _ = client.getsockname()[0].partition("127.")
     if not ipv4_loopback:
         sockaddr = client.getsockopt(socket.IPPROTO_IPV6, _SO_ORIGINAL_DST, _SOCKADDR_IN6_BYTES)
