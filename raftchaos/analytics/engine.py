@@ -20,7 +20,7 @@ from raftchaos.analytics.anomalies.drift import Degradation
 from raftchaos.analytics.forecasts.decomposition import requested_periods
 from raftchaos.analytics.health import compute_health, latency_factor, lowest_health, slowdown_factor
 from raftchaos.analytics.history import History
-from raftchaos.analytics.impact.baseline import baseline_start, find_disturbances, mask_disturbances
+from raftchaos.analytics.impact.baseline import baseline_start, find_other_faults, mask_other_faults
 from raftchaos.analytics.impact.control_groups import ControlGroups
 from raftchaos.analytics.impact.estimate import impact_by_control, impact_by_time
 from raftchaos.analytics.incident_detector import IncidentDetector
@@ -74,7 +74,7 @@ class ImpactWindow(NamedTuple):
     start: float
     end: float
     step: int
-    disturbances: list[TimeRange]
+    other_faults: list[TimeRange]
     """The intervals that other faults may have affected."""
 
 
@@ -315,11 +315,11 @@ class AdvancedAnalyticsEngine:
             for metric in metrics
             for name in self._by_proxy(metric)
         }
-        return impacts_by_time(series_by_metric, start, end, window.disturbances)
+        return impacts_by_time(series_by_metric, start, end, window.other_faults)
 
     def impact_window(self, start: float, end: float, faults: Iterable[TimeRange]) -> ImpactWindow:
         """Choose the range and the step for estimating the impact of faults from `start` to `end`."""
-        disturbances = find_disturbances(
+        other_faults = find_other_faults(
             [
                 *self.analytics.faults.intervals(self.analytics.present),
                 *((fault_start, fault_end) for fault_start, fault_end in faults),
@@ -336,8 +336,8 @@ class AdvancedAnalyticsEngine:
         max_lookback_seconds = max(
             baseline_seconds, min(_MAX_BASELINE_LOOKBACK_FACTOR * baseline_seconds, stored_seconds_before_start)
         )
-        window_start = baseline_start(disturbances, start, baseline_seconds, max_lookback_seconds)
-        return ImpactWindow(window_start, end + baseline_seconds, step, disturbances)
+        window_start = baseline_start(other_faults, start, baseline_seconds, max_lookback_seconds)
+        return ImpactWindow(window_start, end + baseline_seconds, step, other_faults)
 
     # ---- Health
 
@@ -505,16 +505,16 @@ def to_metric_series(series: Series, start: float) -> MetricSeries:
 
 
 def impacts_by_time(
-    series_by_metric: Mapping[str, Series], start: float, end: float, disturbances: Sequence[TimeRange]
+    series_by_metric: Mapping[str, Series], start: float, end: float, other_faults: Sequence[TimeRange]
 ) -> list[Impact]:
     """Estimate each metric's impact by comparing the period from `start` to `end` with the time before and after it.
 
-    Times within `disturbances` are excluded from the baseline. A metric is omitted if it has too few readings.
+    Times within `other_faults` are excluded from the baseline. A metric is omitted if it has too few readings.
     """
     estimates = []
     for metric, series in series_by_metric.items():
         with contextlib.suppress(UsageError):
-            masked = mask_disturbances(series, disturbances, start, end)
+            masked = mask_other_faults(series, other_faults, start, end)
             estimates.append(
                 impact_by_time(metric, "ms" if base_name(metric) in LATENCY_METRICS else "", masked, start, end)
             )

@@ -13,7 +13,7 @@ commands.
 **Protocol filter** (`raftchaos.proxy.protocols.base`). The part of an engine that parses one protocol, such as HTTP/2
 or Redis, so that a fault can act on whole messages. The term comes from Envoy.
 
-**Fault** and **toxic** (`raftchaos.proxy.engine.toxic`). A fault is a disturbance, such as latency, that is injected
+**Fault** and **toxic** (`raftchaos.proxy.engine.toxic`). A fault is a failure, such as latency, that is injected
 into a proxy. A toxic is the state and behavior of one fault on one connection. The engine calls the toxic's hooks,
 which delay, change, answer or drop traffic. The term "toxic" comes from toxiproxy.
 

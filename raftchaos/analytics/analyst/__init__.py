@@ -9,7 +9,7 @@ runs in the main process. The two processes exchange framed messages over a sock
 - The analyst sends a *report* every second, from which the main process takes metrics and health components.
 - The main process *delivers* objectives and their readings, and waits until they are stored. The analyst sends the
   results of an objective when they change.
-- An analyst without work is *paused*: it hands its state and an *expectation* for each insight to the main process,
+- An analyst without work is *paused*: it hands its state and its *cached insights* to the main process,
   and exits. The next process continues from there.
 
 `protocol` defines these messages. `supervisor` is the main process's side: it takes the readings, runs the analyst

@@ -18,16 +18,16 @@ from raftchaos.analytics.analyses import MIN_FORECAST_READINGS
 from raftchaos.analytics.analyst.protocol import HOST_READING_INTERVAL_SECONDS
 from raftchaos.analytics.analyst.statistics_process import FitRequest
 from raftchaos.analytics.history import History
-from raftchaos.analytics.insights.expectation import (
+from raftchaos.analytics.insights.cached_insight import (
     LATEST_SECONDS,
-    Expectation,
+    CachedInsight,
     has_left_forecast,
     is_filling,
     needs_assessment,
     seconds_valid,
 )
+from raftchaos.analytics.insights.caching import cache_insight, expected_values, recent_readings
 from raftchaos.analytics.insights.metric_model import LIFETIME_PER_HISTORY, MAX_LIFETIME_SECONDS, MetricModel
-from raftchaos.analytics.insights.model_expectation import expectation_of, expected_values, recent_readings
 from raftchaos.analytics.insights.recorded import RecordedInsights
 from raftchaos.analytics.insights.tracker import Fit, InsightTracker
 from raftchaos.analytics.results.analyst_report import LatestComponents
@@ -58,12 +58,12 @@ def is_fit_due(seconds_since_fit: float, *, is_outdated: bool) -> bool:
     return seconds_since_fit >= (MIN_UPDATE_INTERVAL_SECONDS if is_outdated else UPDATE_INTERVAL_SECONDS)
 
 
-def _fit_interval(model: MetricModel, expectation: Expectation, now: float) -> float:
+def _fit_interval(model: MetricModel, cached: CachedInsight, now: float) -> float:
     """Return the age in seconds at which a model of a calm host is replaced, given its latest readings."""
     lifetime = min(MAX_LIFETIME_SECONDS, LIFETIME_PER_HISTORY * model.history_seconds)
-    if not (has_left_forecast(expectation, expected_values(model), now) or is_filling(expectation, now)):
+    if not (has_left_forecast(cached, expected_values(model), now) or is_filling(cached, now)):
         return lifetime
-    if expectation.insight.resource == "cpu":
+    if cached.insight.resource == "cpu":
         return min(lifetime, _CPU_REFIT_SECONDS)
     return min(model.history_seconds, _EARLY_REFIT_SECONDS)
 
@@ -86,7 +86,7 @@ class InsightUpdater:
         self._idle_until = -math.inf
         self._has_new_models = False
         self._is_filling = False
-        self.expectations: tuple[Expectation, ...] = ()
+        self.cached_insights: tuple[CachedInsight, ...] = ()
         """What each current insight expects of the next readings. This is known only while the host is calm."""
         self.is_restoring = True
         """Whether the models of the recording from before this process are still missing."""
@@ -118,7 +118,7 @@ class InsightUpdater:
             self._tracker.begin_round(self._tracker.objective_series)
 
     def idle_seconds(self, now: float) -> float:
-        """Return how long nothing needs to be fitted or assessed if the readings agree with `expectations`."""
+        """Return how long nothing needs to be fitted or assessed if the readings agree with `cached_insights`."""
         if self._has_new_models:
             self.plan(now)
         return max(0.0, self._idle_until - now) if self._round_results is None else 0.0
@@ -129,27 +129,27 @@ class InsightUpdater:
         self._calm_fit_interval = None
         self._idle_until = now
         self._is_filling = False
-        self.expectations = ()
+        self.cached_insights = ()
         history = self._recorded.history()
         if not self._may_be_calm(history):
             return
         present = history.recording.present
-        expectations = []
+        cached_insights = []
         interval = MAX_LIFETIME_SECONDS
         for series, insight in self._recorded.listed:
             if series.model is None:
                 return  # This is a warning from before a restart.
-            expectation = expectation_of(insight, series.model, history)
-            expectations.append(replace(expectation, is_reported=series.missing is None))
-            interval = min(interval, _fit_interval(series.model, expectation, present))
-        self._is_filling = any(is_filling(expectation, present) for expectation in expectations)
+            cached = cache_insight(insight, series.model, history)
+            cached_insights.append(replace(cached, is_reported=series.missing is None))
+            interval = min(interval, _fit_interval(series.model, cached, present))
+        self._is_filling = any(is_filling(cached, present) for cached in cached_insights)
         self._calm_fit_interval = interval
-        self.expectations = tuple(expectations)
-        if any(needs_assessment(expectation, present) for expectation in expectations):
+        self.cached_insights = tuple(cached_insights)
+        if any(needs_assessment(cached, present) for cached in cached_insights):
             return
         waits = [
-            self._started_at + interval - now if expectations else interval,
-            *(seconds_valid(expectation.insight, present) for expectation in expectations),
+            self._started_at + interval - now if cached_insights else interval,
+            *(seconds_valid(cached.insight, present) for cached in cached_insights),
             *(self._seconds_until_modeled(metric, history) for metric in history.recording.resources()),
         ]
         self._idle_until = now + min(seconds for seconds in waits if seconds is not None)

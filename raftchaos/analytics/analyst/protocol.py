@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from msgspec import field
 
-from raftchaos.analytics.insights.expectation import Expectation
+from raftchaos.analytics.insights.cached_insight import CachedInsight
 from raftchaos.analytics.lifetimes import Lifetime
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.analyst_report import AnalystReport
@@ -96,7 +96,7 @@ class Pause(Record, frozen=True, kw_only=True):
 
     seconds: float
     """The time after which the analyst has work to do, even if all readings are as expected."""
-    expectations: tuple[Expectation, ...] = ()
+    cached_insights: tuple[CachedInsight, ...] = ()
     """One for each current insight, in the order of the insights."""
     state: bytes | None = None
     saved_observations: int = 0

@@ -327,7 +327,7 @@ class AnalystService:
             return None
         return Pause(
             seconds=self._idle_seconds(),
-            expectations=self._insight_updater.expectations,
+            cached_insights=self._insight_updater.cached_insights,
             state=encode_state(self._state),
             saved_observations=self._saved_observation_count,
         )

@@ -1,7 +1,7 @@
 """Supervises the analyst from the main process: runs it while it is needed, and replaces it if it exits or is stuck.
 
 The main process takes the host's readings. While the analyst is *paused*, no analyst process exists: the readings wait
-in the backlog, and are checked against the expectations that the last process has left.
+in the backlog, and are checked against the cached insights that the last process has left.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from raftchaos.analytics.analyst.protocol import (
     ToMain,
 )
 from raftchaos.analytics.analyst.saved_warnings import load_warnings
-from raftchaos.analytics.insights.expectation import Reading, carried_forward, latest_components, needs_assessment
+from raftchaos.analytics.insights.cached_insight import Reading, carried_forward, latest_components, needs_assessment
 from raftchaos.analytics.recording.file_systems import FileSystemSampler
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import AnalystReport
@@ -309,26 +309,22 @@ class AnalystProcess(ChildProcess):
         if self._pause is None or self.is_running:
             return
         values = reading.by_metric()
-        expectations = []
-        for expectation in self._pause.expectations:
-            value = values.get(expectation.insight.metric)
-            expectations.append(expectation if value is None else expectation.with_reading(Reading(reading.at, value)))
-        self._pause = replace(self._pause, expectations=tuple(expectations))
+        cached_insights = []
+        for cached in self._pause.cached_insights:
+            value = values.get(cached.insight.metric)
+            cached_insights.append(cached if value is None else cached.with_reading(Reading(reading.at, value)))
+        self._pause = replace(self._pause, cached_insights=tuple(cached_insights))
         self._reported_at = self._clock.boot()
         # At low priority, a new process would need ten times as long for its imports on a busy host.
-        self._is_assessment_pending = any(needs_assessment(expectation, reading.at) for expectation in expectations)
+        self._is_assessment_pending = any(needs_assessment(cached, reading.at) for cached in cached_insights)
         is_over = self._clock.boot() - self._paused_at >= self._pause.seconds
         if is_over or self._is_assessment_pending:
             self._should_run.set()
             return
         self._report = replace(
             self._report,
-            insights=tuple(
-                carried_forward(expectation, reading.at) for expectation in expectations if expectation.is_reported
-            ),
-            components={
-                expectation.insight.metric: latest_components(expectation, reading.at) for expectation in expectations
-            },
+            insights=tuple(carried_forward(cached, reading.at) for cached in cached_insights if cached.is_reported),
+            components={cached.insight.metric: latest_components(cached, reading.at) for cached in cached_insights},
         )
 
     def _request_pause_if_unused(self) -> None:

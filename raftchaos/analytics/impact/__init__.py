@@ -2,12 +2,11 @@
 
 A fault can apply to a random sample of requests, the *sampled group*. The other requests form the *control group*, and
 the impact is the difference between the two groups. Without a control group, the impact is estimated from the metric's
-values before, during and after the fault. The time before the fault is the *baseline*, and a *disturbance* is an
-interval that other faults may have affected.
+values before, during and after the fault. The time before the fault is the *baseline*.
 
 - `estimate` has both estimators. Start reading there.
 - `control_groups` stores the sampled group and the control group, second by second.
 - `samples` compares the latency quantiles and error ratios of two groups.
 - `bootstrap` computes confidence intervals for those comparisons with a block bootstrap.
-- `baseline` finds a baseline without disturbances, and masks the disturbances in a series.
+- `baseline` finds a baseline that no other fault has affected, and masks such faults in a series.
 """

@@ -13,7 +13,7 @@ from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, HISTORY_STEP, 
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.history import recent_part
 from raftchaos.analytics.lifetimes import Lifetime
-from raftchaos.analytics.recording.faults import AFTERMATH_SECONDS, KnownFault
+from raftchaos.analytics.recording.faults import AFTER_FAULT_SECONDS, KnownFault
 from raftchaos.analytics.series import MAX_MAGNITUDE, Floats, Series
 
 _HISTORY_STEPS: Final = HISTORY_SECONDS // HISTORY_STEP
@@ -108,7 +108,7 @@ class FaultPeriods:
     def __init__(self, faults: Iterable[KnownFault] = (), window_seconds: float = 0.0) -> None:
         """Extend each fault by the time for a recovery, and by how far the query looks back."""
         self.faults = [
-            fault if fault.end is None else replace(fault, end=fault.end + AFTERMATH_SECONDS + window_seconds)
+            fault if fault.end is None else replace(fault, end=fault.end + AFTER_FAULT_SECONDS + window_seconds)
             for fault in faults
         ]
         self._starts = np.sort([fault.start for fault in self.faults])

@@ -13,7 +13,7 @@ TimeRange = tuple[float, float]
 """A start and an end, in seconds since the epoch."""
 _MAX_FAULTS: Final = 1_000
 
-AFTERMATH_SECONDS: Final = 120.0
+AFTER_FAULT_SECONDS: Final = 120.0
 """A fault still explains anomalies for this long after its end."""
 
 
@@ -32,11 +32,11 @@ class KnownFault(Record, frozen=True):
     def explains(self, time: float, nodes: Iterable[str], services: Iterable[str]) -> bool:
         """Return whether this fault could have caused an observation at `time` on these nodes and services.
 
-        At `time`, the fault must be active or have ended at most `AFTERMATH_SECONDS` earlier. It must also affect one
+        At `time`, the fault must be active or have ended at most `AFTER_FAULT_SECONDS` earlier. It must also affect one
         of the nodes and one of the services. If the argument `nodes` or `services` is empty, that argument is not
         checked.
         """
-        explains_until = time if self.end is None else self.end + AFTERMATH_SECONDS
+        explains_until = time if self.end is None else self.end + AFTER_FAULT_SECONDS
         if not self.start <= time <= explains_until:
             return False
         observed_nodes = set(nodes)

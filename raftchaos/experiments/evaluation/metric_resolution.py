@@ -14,7 +14,7 @@ from raftchaos.probes.spec.resolved import ResolvedProbe
 
 TIMING_TOLERANCE_MS: Final = 1_000
 """The error of a time that is converted from the monitoring server's clock, or taken from the replicated log."""
-ONE_SHOT_AFTERMATH_MS: Final = 10_000
+ONE_SHOT_OBSERVATION_MS: Final = 10_000
 """For how long after its run a one-shot fault, such as a kill, must be observed."""
 MIN_GAUGE_OUTAGE_SAMPLES: Final = 2
 """A single bad sample of a gauge says nothing about the length of an outage."""

@@ -25,7 +25,7 @@ from raftchaos.experiments.evaluation.expectations import (
 from raftchaos.experiments.evaluation.metric_history import MetricHistory, Reading
 from raftchaos.experiments.evaluation.metric_resolution import (
     MIN_GAUGE_OUTAGE_SAMPLES,
-    ONE_SHOT_AFTERMATH_MS,
+    ONE_SHOT_OBSERVATION_MS,
     TIMING_TOLERANCE_MS,
     early_breach_samples,
     is_outage,
@@ -263,4 +263,4 @@ class MetricSeries(PolledSeries):
 
 def observed_until_ms(window: FaultWindow) -> int:
     """Return the time until which the service must have been observed to judge a fault window that has ended."""
-    return window.end_ms + ONE_SHOT_AFTERMATH_MS if window.is_one_shot else window.end_ms
+    return window.end_ms + ONE_SHOT_OBSERVATION_MS if window.is_one_shot else window.end_ms

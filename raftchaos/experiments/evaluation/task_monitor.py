@@ -173,7 +173,7 @@ class WindowEvidence:
     A window with pulsing faults is also evaluated in variants called *pulse views*. If all faults pulse together, the
     only view includes the time between the pulses. Otherwise, each view covers only the pulses of one fault.
 
-    If a target was lost, the window is also evaluated with its aftermath, which can only count against the service.
+    If a target was lost, the time after the loss is evaluated too, but can only count against the service.
     """
 
     def __init__(self, monitor: TaskMonitor, window: FaultWindow, now_ms: int) -> None:
@@ -190,10 +190,10 @@ class WindowEvidence:
             for series in self._probe_series
             for expectation in series.expectations_in(view)
         }
-        self._aftermath_expectations: list[Expectation] = []
+        self._expectations_after_loss: list[Expectation] = []
         for series in self._probe_series:
-            if with_aftermath := window.with_aftermath(int(1000 * series.probe.max_outage_seconds)):
-                self._aftermath_expectations += series.replay(with_aftermath)
+            if extended := window.with_time_after_loss(int(1000 * series.probe.max_outage_seconds)):
+                self._expectations_after_loss += series.replay(extended)
         self._view_window = PulseWindow.BETWEEN_PULSES if window.pulse else PulseWindow.WITHIN_PULSES
         self._outage_continues = any(
             expectation.stats.current_outage(now_ms).measurements for expectation in self._expectations
@@ -213,7 +213,7 @@ class WindowEvidence:
                 breach = expectation.blocked_probe_breach(window)
             if breach:
                 yield expectation, breach, self._view_window if expectation in self._views else None
-        for expectation in self._aftermath_expectations:
+        for expectation in self._expectations_after_loss:
             if breach := expectation.breach(self._now_ms, has_ended=window.has_ended):
                 yield expectation, breach, None
 
@@ -240,7 +240,7 @@ class WindowEvidence:
                 view_ms = min(window_ms, view.active_duration_ms(window.end_ms))
                 if reason := expectation.inconclusive_reason(self._now_ms, view_ms, is_one_shot=False):
                     yield reason, self._view_window
-        for expectation in self._aftermath_expectations:
+        for expectation in self._expectations_after_loss:
             if reason := expectation.possible_outage_breach(self._now_ms, is_one_shot=False):
                 yield reason, None
         if window.is_one_shot:

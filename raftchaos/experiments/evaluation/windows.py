@@ -6,7 +6,7 @@ killing a process, is over at once, but its effects last. The window of such a f
 been evaluated.
 
 A fault also ends if its target, such as a pod, disappears. Later responses do not show that the service survives the
-fault. But the fault may have killed its target, so an outage in the *aftermath* of the loss still counts.
+fault. But the fault may have killed its target, so an outage that begins soon after the loss still counts.
 
 All times are in milliseconds on the clock of the replicated log. `MAX_INT64`, the largest timestamp, stands for an open
 end.
@@ -40,7 +40,7 @@ _REVERT_MARGIN_MS: Final = 250
 """The margin before the recorded end of a fault, within which the fault may already have been reverted."""
 _MIN_SEPARATE_PULSE_MS: Final = 2_000
 """The shortest pulse that gets its own interval. A shorter one might not contain a whole second of traffic."""
-_AFTERMATH_MS: Final = 10_000
+_MAX_OUTAGE_DELAY_MS: Final = 10_000
 """How soon after the loss of a run's last target an outage must begin in order to be attributed to the faults."""
 
 
@@ -115,13 +115,13 @@ class FaultWindow(NamedTuple):
             intervals=merge_intervals((run.active_ms, run.ended_ms) for run in self.runs if run.active_ms),
         )
 
-    def with_aftermath(self, tolerated_outage_ms: int) -> FaultWindow | None:
+    def with_time_after_loss(self, tolerated_outage_ms: int) -> FaultWindow | None:
         """Return a copy that includes the time after targets were lost, or None if none was.
 
-        After the loss of a run's last target, the copy lasts just long enough to show that an outage in the aftermath
+        After the loss of a run's last target, the copy lasts just long enough to show that an outage
         exceeds `tolerated_outage_ms`.
         """
-        aftermaths: list[Interval] = []
+        extended_intervals: list[Interval] = []
         for run in self.runs:
             if run.target_loss is None or not run.active_ms:
                 continue
@@ -132,11 +132,11 @@ class FaultWindow(NamedTuple):
                 until_ms = _run_end_ms(run)
             if run.target_loss.last_after_ms is not None:
                 last_lost_ms = run.active_ms + run.target_loss.last_after_ms
-                until_ms = min(until_ms, last_lost_ms + _AFTERMATH_MS + tolerated_outage_ms)
-            aftermaths.append((run.active_ms, until_ms))
-        if not aftermaths:
+                until_ms = min(until_ms, last_lost_ms + _MAX_OUTAGE_DELAY_MS + tolerated_outage_ms)
+            extended_intervals.append((run.active_ms, until_ms))
+        if not extended_intervals:
             return None
-        return self._replace(intervals=merge_intervals([*self.intervals, *aftermaths]), pulse=None, pulses=())
+        return self._replace(intervals=merge_intervals([*self.intervals, *extended_intervals]), pulse=None, pulses=())
 
     @property
     def pulse_views(self) -> list[FaultWindow]:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from raftchaos.common.errors import Refused
 from raftchaos.experiments.evaluation.active_intervals import active_ms, common_pulse
 from raftchaos.experiments.evaluation.metric_resolution import (
-    ONE_SHOT_AFTERMATH_MS,
+    ONE_SHOT_OBSERVATION_MS,
     find_coarseness,
     max_abort_delay_ms,
     sampling_interval_ms,
@@ -75,5 +75,5 @@ def _describe(
 def _faults_ms(step: ResolvedStep) -> int:
     """Return the shortest time for which a step that runs as planned counts as active."""
     if not step.runs_full_duration:
-        return ONE_SHOT_AFTERMATH_MS
+        return ONE_SHOT_OBSERVATION_MS
     return active_ms(int(1000 * step.duration_seconds), common_pulse(step))

@@ -10,7 +10,7 @@ import pytest
 from raftchaos.analytics.anomalies import incidents as module
 from raftchaos.analytics.anomalies.incidents import CLOSE_AFTER_SECONDS, SUGGESTED_ACTIONS, IncidentTracker
 from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
-from raftchaos.analytics.recording.faults import AFTERMATH_SECONDS, KnownFault
+from raftchaos.analytics.recording.faults import AFTER_FAULT_SECONDS, KnownFault
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
 from raftchaos.common.records.record import from_plain
 
@@ -59,8 +59,8 @@ def test_a_signal_after_the_close_opens_another() -> None:
     [
         (KnownFault("f", 0, 200), True),
         (KnownFault("f", 50, None), True),
-        (KnownFault("f", 0, 100 - AFTERMATH_SECONDS), True),
-        (KnownFault("f", 0, 99 - AFTERMATH_SECONDS), False),
+        (KnownFault("f", 0, 100 - AFTER_FAULT_SECONDS), True),
+        (KnownFault("f", 0, 99 - AFTER_FAULT_SECONDS), False),
         (KnownFault("f", 101, 200), False),
         (KnownFault("f", 0, 200, nodes=frozenset({"n1"})), True),
         (KnownFault("f", 0, 200, nodes=frozenset({"n2"})), False),
@@ -79,7 +79,7 @@ def test_an_incident_that_outlasts_its_fault_is_unexpected_and_listed_first() ->
     fault = KnownFault("f", 0, 100)
     assert incidents.observe(signal(60), [fault])[0].expected
     incidents.observe(signal(60, 0.9, metric="other"), [fault])
-    later = incidents.observe(signal(101 + AFTERMATH_SECONDS), [fault])[0]
+    later = incidents.observe(signal(101 + AFTER_FAULT_SECONDS), [fault])[0]
     assert not later.expected
     assert later.explained_by == (), "a fault that covers only a part of an incident does not explain it"
     assert [incident.metric for incident in incidents.since(0)] == ["events", "other"]

@@ -31,7 +31,7 @@ class Second(NamedTuple):
 
 
 class PeriodKind(StrEnum):
-    """How a disturbance ends, which decides from when the service has to recover."""
+    """How a fault or a switch ends, which decides from when the service has to recover."""
 
     TEMPORARY = auto()
     """A fault that is reverted."""

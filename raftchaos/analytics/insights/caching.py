@@ -1,4 +1,4 @@
-"""Derives an `Expectation`, which needs no numpy, from a model and the recording."""
+"""Derives a `CachedInsight`, which needs no numpy, from a model and the recording."""
 
 from __future__ import annotations
 
@@ -8,7 +8,13 @@ from typing import Final
 import numpy as np
 
 from raftchaos.analytics.history import History
-from raftchaos.analytics.insights.expectation import LATEST_SECONDS, MEMORY_SECONDS, Expectation, ExpectedValue, Reading
+from raftchaos.analytics.insights.cached_insight import (
+    LATEST_SECONDS,
+    MEMORY_SECONDS,
+    CachedInsight,
+    ExpectedValue,
+    Reading,
+)
 from raftchaos.analytics.insights.metric_model import MetricModel
 from raftchaos.analytics.insights.transitions import SHORT_STEP
 from raftchaos.analytics.results.views import Insight
@@ -16,15 +22,15 @@ from raftchaos.analytics.results.views import Insight
 _MINUTE: Final = 60
 
 
-def expectation_of(insight: Insight, model: MetricModel, history: History) -> Expectation:
-    """Return what an insight that was made with `model` expects of the next readings."""
+def cache_insight(insight: Insight, model: MetricModel, history: History) -> CachedInsight:
+    """Return an insight that was made with `model`, together with its forecast and its latest readings."""
     forecast = expected_values(model)
     due = next((expected for expected in forecast if expected.at == insight.due_at), None)
     if due is None or due.value != insight.predicted:
         # The assessment has preferred the current regime to the model, of which only the seasons then apply.
         seasonal_when_due = float(model.long_range.seasonal_at(np.array([insight.due_at]))[0])
         forecast = [_with_season(insight, expected, seasonal_when_due) for expected in forecast]
-    return Expectation(
+    return CachedInsight(
         insight=insight,
         forecast=tuple(forecast),
         readings=tuple(recent_readings(history, insight.metric)) if insight.resource else (),

@@ -1,6 +1,6 @@
 """Checks the readings of a host against its forecasts while no analyst runs. This module does not import numpy.
 
-An *expectation* is an insight together with its forecast and its latest readings. While new readings agree with it,
+A *cached insight* is an insight together with its forecast and its latest readings. While new readings agree with it,
 `carried_forward` keeps the insight current. Once `needs_assessment` is true, only the analyst can say what they mean.
 That check never raises or ends a warning itself, and is meant to be true before an assessment could do either.
 """
@@ -21,7 +21,7 @@ from raftchaos.analytics.results.views import IMMINENT_SECONDS, Insight, Insight
 from raftchaos.common.records.record import Record
 
 MEMORY_SECONDS: Final = 5400
-"""An expectation keeps its readings for this long, which is how far back an assessment looks for a rise."""
+"""A cached insight keeps its readings for this long, which is how far back an assessment looks for a rise."""
 LATEST_SECONDS: Final = 600
 """A rise is still going on if it shows within this time."""
 _MINUTE: Final = 60
@@ -53,8 +53,8 @@ class ExpectedValue(NamedTuple):
     seasonal: float
 
 
-class Expectation(Record, frozen=True, kw_only=True):
-    """What the last assessment of a metric expects of its next readings."""
+class CachedInsight(Record, frozen=True, kw_only=True):
+    """The latest insight of a metric, with what is needed to check new readings against it."""
 
     insight: Insight
     forecast: tuple[ExpectedValue, ...]
@@ -66,30 +66,26 @@ class Expectation(Record, frozen=True, kw_only=True):
     is_reported: bool = True
     """Whether users see the insight. The readings are also checked if its history is too short for that."""
 
-    def with_reading(self, reading: Reading) -> Expectation:
-        """Return the expectation with a new reading, and without those that have become too old."""
+    def with_reading(self, reading: Reading) -> CachedInsight:
+        """Return a copy with a new reading, and without those that have become too old."""
         kept = [earlier for earlier in self.readings if 0 < reading.at - earlier.at <= MEMORY_SECONDS]
         return replace(self, readings=(*kept, reading))
 
 
-def needs_assessment(expectation: Expectation, now: float) -> bool:
+def needs_assessment(cached: CachedInsight, now: float) -> bool:
     """Return whether the readings up to `now`, in seconds since the epoch, may change an insight's status."""
-    insight = expectation.insight
+    insight = cached.insight
     if insight.resource is None or insight.limit is None:
         return False
-    if not _values_since(expectation.readings, now - _MINUTE) or now < insight.made_at:
+    if not _values_since(cached.readings, now - _MINUTE) or now < insight.made_at:
         return True  # The resource does not answer, or the clock has been set.
-    return (
-        _has_crossed_limit(expectation, now)
-        or is_filling(expectation, now)
-        or has_left_forecast(expectation, expectation.forecast, now)
-    )
+    return _has_crossed_limit(cached, now) or is_filling(cached, now) or has_left_forecast(cached, cached.forecast, now)
 
 
-def has_left_forecast(expectation: Expectation, forecast: Sequence[ExpectedValue], now: float) -> bool:
+def has_left_forecast(cached: CachedInsight, forecast: Sequence[ExpectedValue], now: float) -> bool:
     """Return whether all of the last five minutes were above, or all below, a forecast by an amount that matters."""
-    means = _minute_means(expectation.readings, now)
-    limit = expectation.insight.limit
+    means = _minute_means(cached.readings, now)
+    limit = cached.insight.limit
     if not means or limit is None:
         return False
     expected = _expected_at(forecast, now)
@@ -97,14 +93,14 @@ def has_left_forecast(expectation: Expectation, forecast: Sequence[ExpectedValue
     return min(means) > expected.high + tolerance or max(means) < expected.low - tolerance
 
 
-def is_filling(expectation: Expectation, now: float) -> bool:
+def is_filling(cached: CachedInsight, now: float) -> bool:
     """Return whether a disk or the memory has used up much of its headroom lately, and has not stopped."""
-    insight = expectation.insight
-    latest_values = _values_since(expectation.readings, now - LATEST_SECONDS)
+    insight = cached.insight
+    latest_values = _values_since(cached.readings, now - LATEST_SECONDS)
     if insight.resource not in ("disk", "memory") or insight.limit is None or not latest_values:
         return False
     newest = latest_values[-1]
-    lowest = min(reading.value for reading in expectation.readings)
+    lowest = min(reading.value for reading in cached.readings)
     ceiling = insight.limit.value if lowest < insight.limit.value else FULL_PERCENT
     headroom = ceiling - lowest
     has_come_far = newest - lowest > _FILLED_HEADROOM * headroom
@@ -121,17 +117,17 @@ def seconds_valid(insight: Insight, now: float) -> float | None:
     return max(0.0, insight.crossing.expected - notice - now)
 
 
-def carried_forward(expectation: Expectation, now: float) -> Insight:
+def carried_forward(cached: CachedInsight, now: float) -> Insight:
     """Return the insight as of `now`, with the present level and the forecast for as far ahead as before."""
-    insight = expectation.insight
+    insight = cached.insight
     elapsed = now - insight.made_at
-    means = _minute_means(expectation.readings, now)
+    means = _minute_means(cached.readings, now)
     current = median(means) if means else insight.current
-    expected = _expected_at(expectation.forecast, now)
+    expected = _expected_at(cached.forecast, now)
     # A load returns to its forecast, but a disk or the memory goes on from where it is.
     is_noise = insight.resource == "cpu" and expected.low <= current <= expected.high
     offset = 0.0 if is_noise else current - expected.value
-    due = _expected_at(expectation.forecast, insight.due_at + elapsed)
+    due = _expected_at(cached.forecast, insight.due_at + elapsed)
     lowest, highest = value_bounds(insight.metric)
     change = due.value + offset - insight.predicted
     predicted, low, high = (
@@ -158,17 +154,17 @@ def carried_forward(expectation: Expectation, now: float) -> Insight:
     )
 
 
-def latest_components(expectation: Expectation, now: float) -> LatestComponents:
+def latest_components(cached: CachedInsight, now: float) -> LatestComponents:
     """Split the newest reading into trend, seasons and remainder."""
-    observed = expectation.readings[-1].value if expectation.readings else expectation.insight.current
-    seasonal = _expected_at(expectation.forecast, now).seasonal
-    return LatestComponents(observed, expectation.trend, seasonal, observed - expectation.trend - seasonal)
+    observed = cached.readings[-1].value if cached.readings else cached.insight.current
+    seasonal = _expected_at(cached.forecast, now).seasonal
+    return LatestComponents(observed, cached.trend, seasonal, observed - cached.trend - seasonal)
 
 
-def _has_crossed_limit(expectation: Expectation, now: float) -> bool:
+def _has_crossed_limit(cached: CachedInsight, now: float) -> bool:
     """Return whether the newest readings, or their level, are on the other side of the limit than the insight says."""
-    insight = expectation.insight
-    readings = expectation.readings
+    insight = cached.insight
+    readings = cached.readings
     if insight.is_beyond_limit(median(_minute_means(readings, now))) != insight.is_beyond_limit(insight.current):
         return True
     if insight.status is InsightStatus.BREACHED:
