@@ -1,6 +1,6 @@
 """Decides whether a metric is beyond a limit, or will be within the next half hour.
 
-The module `time_to_limit` looks further ahead, and alone decides whether a resource will run out.
+Crossings that are further away, and all times at which a resource runs out, come from the module `time_to_limit`.
 
 A warning is about the level of a metric. Single readings beyond a limit are left to the anomaly detectors. The level
 follows a sudden change only after minutes, so until then the short window of the module `transitions` overrides it.
@@ -37,17 +37,18 @@ class _WarningLevel(NamedTuple):
     """The conditions for a warning ahead of a crossing."""
 
     probability: float
+    """The probability of a crossing that must be exceeded."""
     used_headroom: float
-    """How far a rise must have come from the usual range toward the limit."""
+    """The share of the distance from the usual range to the limit that the metric must have covered."""
 
 
 _TO_RAISE: Final = _WarningLevel(probability=0.8, used_headroom=0.3)
 _TO_KEEP: Final = _WarningLevel(probability=0.5, used_headroom=0.15)
-"""A warning lasts with less evidence than it began with (hysteresis), so that noise does not turn it on and off."""
+"""Keeping a warning takes less evidence than raising it (hysteresis), so that noise does not turn it on and off."""
 _WATCH_PROBABILITY: Final = 0.025  # Below this, the 95 % interval of the level stays within the limit.
 _DECISIVE_READINGS: Final = CURRENT_READINGS // 2 + 1  # This many readings at another level move the current value.
 _MAX_WIDTH_RATIO: Final = 4.0
-"""A forecast says nothing useful if its interval is this many times as wide as that of the current regime."""
+"""A forecast is ignored if its interval is more than this many times as wide as the extrapolated regime's."""
 _BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repeated for every reading.
 _BREACH_WINDOWS: Final = (CURRENT_READINGS, 30)  # A large excess shows in a few readings; a small one needs more.
 _NEWEST_SECONDS: Final = 300  # The recent readings of a host end less than this long ago.
@@ -67,7 +68,11 @@ class _Present:
 
     @property
     def value(self) -> float:
-        """The current value, as observed. A median would lag behind a rise, so its line then selects a reading."""
+        """The value to report as the current one.
+
+        This is the median of the latest readings. A median lags behind a rise or a fall, so during one it is whichever
+        of the last few readings is closest to the regime's line.
+        """
         if self.extrapolation.is_moving:
             return closest_reading(self.recent.readings[-_DECISIVE_READINGS:], self.extrapolation.level.value)
         return current_value(self.recent)
@@ -80,8 +85,8 @@ def assess(
 
     Args:
         model: The latest model of the metric.
-        recent: Its fault-free readings of about the last hour, of which there must be more than ten.
-        short_window: Its newest readings, in short steps.
+        recent: The metric's fault-free readings of about the last hour, of which there must be more than ten.
+        short_window: The metric's newest readings, in short steps.
         now: The time from which to look ahead, in seconds since the epoch.
         previous_status: The status of the metric's previous insight, if it had one.
     """
@@ -155,7 +160,10 @@ def assess_without_model(
 
 
 def _after_sudden_change(insight: Insight, limit: Limit, readings: Floats) -> Insight:
-    """Return an insight that takes the newest `readings` for the present and, for lack of a model, for the future."""
+    """Return the insight with the mean of the newest `readings` as both its current and its predicted value.
+
+    No model describes a metric just after a jump, so the metric is assumed to stay where it is.
+    """
     value = float(readings.mean())
     is_breached = limit.excess(value) > 0
     return replace(
@@ -172,9 +180,10 @@ def _after_sudden_change(insight: Insight, limit: Limit, readings: Floats) -> In
 
 
 def _assess_level(model: MetricModel, recent: Series, now: float, *, has_warning: bool) -> Insight:
+    """Compare the level with the limits. A new warning about a future crossing needs two readings in a row."""
     insight = _assess_readings(model, recent, now, _TO_KEEP if has_warning else _TO_RAISE)
     if insight.status is InsightStatus.APPROACHING and not has_warning:
-        # Among a day's readings, some run looks like the start of a rise. A real one is still there a reading later.
+        # Noise sometimes looks like the start of a rise, so a new warning must also hold without the newest reading.
         earlier = recent.between(0, recent.times[np.isfinite(recent.values)][-1])
         if not _assess_readings(model, earlier, now, _TO_RAISE).status.is_warning:
             insight = replace(insight, status=InsightStatus.UNCERTAIN)
@@ -182,6 +191,7 @@ def _assess_level(model: MetricModel, recent: Series, now: float, *, has_warning
 
 
 def _assess_readings(model: MetricModel, recent: Series, now: float, warning_level: _WarningLevel) -> Insight:
+    """Return the most urgent comparison of a limit with the model's forecast or with the extrapolated regime."""
     step = model.forecast.step_seconds
     times = step * (now // step + np.arange(math.ceil(model.horizon_seconds / step), dtype=np.float64))
     extrapolation = extrapolate(model, recent, times)
@@ -211,7 +221,11 @@ def has_left_interval(forecast: Forecast, recent: Series) -> bool:
 
 
 def _agree(forecast: Sequence[ForecastPoint], extrapolated: Sequence[ForecastPoint]) -> bool:
-    """Return whether a forecast reaches as far as the extrapolated regime, and ends much like it."""
+    """Return whether a forecast is consistent with the extrapolated regime.
+
+    The forecast must reach as far ahead, must end within the regime's 95 % interval, and must not have a much wider
+    interval.
+    """
     if len(forecast) < len(extrapolated):
         return False
     predicted = forecast[-1]
@@ -261,13 +275,14 @@ def _is_breached(present: _Present, limit: Limit) -> bool:
 
 
 def _keeps_crossing(recent: Series, limit: Limit) -> bool:
-    """Return whether bursts that are too brief to move the level keep going beyond a limit that the user has set."""
+    """Return whether the latest readings have passed an objective's limit in several separate bursts."""
     is_beyond = [limit.excess(reading) > 0 for reading in recent.readings[-_BURST_READINGS:].tolist()]
     burst_count = sum(is_burst for is_burst, _ in itertools.groupby(is_beyond))
     return limit.source == "objective" and burst_count >= _MIN_BURSTS
 
 
 def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoint], limit: Limit) -> Insight:
+    """Return the insight for one limit and one prediction, whose steps are `points`."""
     current = present.value
     probability = _probability_beyond(points, limit)
     if not _may_warn_ahead(model.baseline, present, points, limit):
@@ -289,6 +304,7 @@ def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoi
 
 
 def _without_limit(model: MetricModel, present: _Present, points: Sequence[ForecastPoint]) -> Insight:
+    """Return an insight with the status OK that has the values of a prediction, but no limit yet."""
     metric = model.descriptor
     last = points[-1]
     return Insight(
@@ -317,11 +333,12 @@ def _without_limit(model: MetricModel, present: _Present, points: Sequence[Forec
 
 
 def _may_warn_ahead(baseline: Baseline, present: _Present, points: Sequence[ForecastPoint], limit: Limit) -> bool:
-    """Return whether a predicted crossing is enough for a warning.
+    """Return whether a predicted crossing may raise a warning.
 
-    Until a season has been seen twice, its flanks look like trends, and the forecast overstates the probability. The
-    metric must therefore have left its usual range already. Traffic falls every evening, so a fall qualifies only if
-    the user has set the limit.
+    Until a season has been seen twice, its rising and falling parts look like trends, and the forecast overstates the
+    probability of a crossing. The metric must therefore have used a part of its headroom already, unless even its usual
+    range reaches the limit. Traffic falls every evening, so a lower limit that was derived from the history never
+    raises such a warning.
     """
     if limit.side == "lower" and limit.source == "history":
         return False
@@ -333,10 +350,10 @@ def _may_warn_ahead(baseline: Baseline, present: _Present, points: Sequence[Fore
 
 
 def _probability_beyond(points: Sequence[ForecastPoint], limit: Limit) -> float:
-    """Return the highest probability that the level is beyond the limit, by a normal approximation.
+    """Return the highest probability, over all `points`, that the level is beyond the limit.
 
-    A prediction interval is that of one reading. The level is an average of several, which removes most of their noise.
-    That noise is taken to be the forecast's smallest variance.
+    This is a normal approximation. A prediction interval describes a single reading, whereas the level averages several
+    and so has less noise. The forecast's smallest variance serves as the estimate of that noise.
     """
     # The wider side of an interval is the one that the metric's bounds have not clipped.
     variances = [(max(point.high80 - point.value, point.value - point.low80) / _Z_80) ** 2 for point in points]
@@ -350,7 +367,7 @@ def _probability_beyond(points: Sequence[ForecastPoint], limit: Limit) -> float:
 
 
 def _crossing(points: Sequence[ForecastPoint], limit: Limit) -> Crossing | None:
-    """Return when the nearer and the farther bound of the 80 % interval cross the limit."""
+    """Return when the prediction and each bound of its 80 % interval pass the limit, or None if none of them does."""
 
     def first_time_beyond(values: Iterable[float]) -> float | None:
         return next((point.at for point, value in zip(points, values, strict=True) if limit.excess(value) > 0), None)

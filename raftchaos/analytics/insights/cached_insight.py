@@ -2,7 +2,7 @@
 
 A *cached insight* is an insight together with its forecast and its latest readings. While new readings agree with it,
 `carried_forward` keeps the insight current. Once `needs_assessment` is true, only the analyst can say what they mean.
-That check never raises or ends a warning itself, and is meant to be true before an assessment could do either.
+This module never raises or ends a warning. It asks for an assessment early enough for the analyst to do so.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from raftchaos.common.records.record import Record
 MEMORY_SECONDS: Final = 5400
 """A cached insight keeps its readings for this long, which is how far back an assessment looks for a rise."""
 LATEST_SECONDS: Final = 600
-"""A rise is still going on if it shows within this time."""
+"""A resource counts as still filling if it has risen within this many seconds."""
 _MINUTE: Final = 60
 _LEVEL_MINUTES: Final = 5  # As in an assessment, the level is the median of this many minutes.
 _TOLERATED_HEADROOM: Final = 0.1
-"""A level may leave its interval by this share of its distance to the limit. A calm disk's interval has no width."""
+"""The share of the headroom by which a level may leave its interval, which has no width for an idle disk."""
 _MIN_TOLERANCE_PERCENT: Final = 0.5
 _FILLED_HEADROOM: Final = 0.2
-"""A rise by this share of the headroom needs watching. It is continued three times as far, so 0.25 can be a warning."""
+"""A rise by this share of the headroom needs an assessment, which can warn of a rise from a share of 0.25 on."""
 _STILL_FILLING_HEADROOM: Final = 0.01  # A rise that can cause a warning is at least twice as fast.
 _CPU_BREACH_SECONDS: Final = 100  # An assessment announces a breach of the CPU's limit after two minutes.
 _RECOVERY_SECONDS: Final = 30
@@ -58,18 +58,18 @@ class CachedInsight(Record, frozen=True, kw_only=True):
 
     insight: Insight
     forecast: tuple[ExpectedValue, ...]
-    """At least one step, from the time of the assessment on."""
+    """The steps of the forecast from the time of the assessment on. There is at least one."""
     readings: tuple[Reading, ...]
-    """The readings of the last `MEMORY_SECONDS`, oldest first. A metric of traffic has none, since there is none."""
+    """The readings of the last `MEMORY_SECONDS`, oldest first. Only the metrics of the host have any."""
     trend: float
     """The trend component of the model."""
     is_reported: bool = True
-    """Whether users see the insight. The readings are also checked if its history is too short for that."""
+    """Whether users see the insight. One that is hidden for its short history still has its readings checked."""
 
     def with_reading(self, reading: Reading) -> CachedInsight:
         """Return a copy with a new reading, and without those that have become too old."""
-        kept = [earlier for earlier in self.readings if 0 < reading.at - earlier.at <= MEMORY_SECONDS]
-        return replace(self, readings=(*kept, reading))
+        recent = [earlier for earlier in self.readings if 0 < reading.at - earlier.at <= MEMORY_SECONDS]
+        return replace(self, readings=(*recent, reading))
 
 
 def needs_assessment(cached: CachedInsight, now: float) -> bool:
@@ -83,7 +83,7 @@ def needs_assessment(cached: CachedInsight, now: float) -> bool:
 
 
 def has_left_forecast(cached: CachedInsight, forecast: Sequence[ExpectedValue], now: float) -> bool:
-    """Return whether all of the last five minutes were above, or all below, a forecast by an amount that matters."""
+    """Return whether each of the last five minutes was clearly above a forecast's interval, or each clearly below."""
     means = _minute_means(cached.readings, now)
     limit = cached.insight.limit
     if not means or limit is None:
@@ -94,7 +94,7 @@ def has_left_forecast(cached: CachedInsight, forecast: Sequence[ExpectedValue], 
 
 
 def is_filling(cached: CachedInsight, now: float) -> bool:
-    """Return whether a disk or the memory has used up much of its headroom lately, and has not stopped."""
+    """Return whether a disk or the memory has recently used much of its headroom, and is still rising."""
     insight = cached.insight
     latest_values = _values_since(cached.readings, now - LATEST_SECONDS)
     if insight.resource not in ("disk", "memory") or insight.limit is None or not latest_values:
@@ -108,7 +108,10 @@ def is_filling(cached: CachedInsight, now: float) -> bool:
 
 
 def seconds_valid(insight: Insight, now: float) -> float | None:
-    """Return for how long an insight holds if its forecast comes true, or None if time alone does not change it."""
+    """Return the seconds until an insight needs a new assessment even if its forecast comes true.
+
+    The result is None if the passing of time alone does not change the insight.
+    """
     if insight.is_sudden or (insight.status is InsightStatus.APPROACHING and insight.is_imminent):
         return 0.0
     if insight.crossing is None or insight.crossing.expected is None:
@@ -118,13 +121,13 @@ def seconds_valid(insight: Insight, now: float) -> float | None:
 
 
 def carried_forward(cached: CachedInsight, now: float) -> Insight:
-    """Return the insight as of `now`, with the present level and the forecast for as far ahead as before."""
+    """Return the insight as of `now`, with the present level, and a prediction that keeps its horizon."""
     insight = cached.insight
     elapsed = now - insight.made_at
     means = _minute_means(cached.readings, now)
     current = median(means) if means else insight.current
     expected = _expected_at(cached.forecast, now)
-    # A load returns to its forecast, but a disk or the memory goes on from where it is.
+    # A load returns to its forecast, but a disk or the memory continues from its present level.
     is_noise = insight.resource == "cpu" and expected.low <= current <= expected.high
     offset = 0.0 if is_noise else current - expected.value
     due = _expected_at(cached.forecast, insight.due_at + elapsed)

@@ -1,4 +1,4 @@
-"""Derives a `CachedInsight`, which needs no numpy, from a model and the recording."""
+"""Builds a `CachedInsight` from a model and the recording, so that the main process can use it without numpy."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def cache_insight(insight: Insight, model: MetricModel, history: History) -> Cac
     forecast = expected_values(model)
     due = next((expected for expected in forecast if expected.at == insight.due_at), None)
     if due is None or due.value != insight.predicted:
-        # The assessment has preferred the current regime to the model, of which only the seasons then apply.
+        # The insight comes from the current regime and not from the model, so only the model's seasons apply.
         seasonal_when_due = float(model.long_range.seasonal_at(np.array([insight.due_at]))[0])
         forecast = [_with_season(insight, expected, seasonal_when_due) for expected in forecast]
     return CachedInsight(
@@ -39,7 +39,7 @@ def cache_insight(insight: Insight, model: MetricModel, history: History) -> Cac
 
 
 def expected_values(model: MetricModel) -> list[ExpectedValue]:
-    """Return the short forecast of a model."""
+    """Return each step of a model's short forecast, with its interval and its seasonal part."""
     points = model.forecast.points
     seasonal_parts = model.long_range.seasonal_at(np.array([point.at for point in points])).tolist()
     return [
@@ -49,7 +49,10 @@ def expected_values(model: MetricModel) -> list[ExpectedValue]:
 
 
 def recent_readings(history: History, metric: str) -> list[Reading]:
-    """Return the readings of a gauge up to the newest: those of `LATEST_SECONDS` singly, and earlier ones by minute."""
+    """Return a gauge's readings of the last `MEMORY_SECONDS`, oldest first.
+
+    The last `LATEST_SECONDS` are at their full resolution, and the time before has one value per minute.
+    """
     present = history.recording.present
     boundary = max(0.0, present - LATEST_SECONDS) // _MINUTE * _MINUTE
     readings = []
@@ -61,6 +64,6 @@ def recent_readings(history: History, metric: str) -> list[Reading]:
 
 
 def _with_season(insight: Insight, expected: ExpectedValue, seasonal_when_due: float) -> ExpectedValue:
-    """Return the prediction of an insight, moved to the time and the season of `expected`."""
+    """Return `expected` with the insight's prediction as its values, adjusted for the difference in the season."""
     change = expected.seasonal - seasonal_when_due
     return expected._replace(value=insight.predicted + change, low=insight.low + change, high=insight.high + change)

@@ -1,7 +1,7 @@
 """Continues the current regime of a metric into the future.
 
 A model of the whole history gives a recent change little weight, and knows nothing of the readings since its fit. The
-regime is found as for a trend, so an insight agrees with `raftchaos analytics trend`.
+regime is found by the same method as a trend, so an insight agrees with `raftchaos analytics trend`.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolat
         level = Estimate(float(np.median((recent.readings - seasonal)[-CURRENT_READINGS:])), level.error)
     remaining_steps = _remaining_steps(regime, model.baseline) if is_moving else 0.0
 
-    # A long first step may have begun before the latest reading, but an earlier level is no prediction.
+    # The first step may begin before the latest reading. The line is not followed backward for it.
     moving_steps = np.clip((times - reading_times[-1]) / recent.step, 0, remaining_steps)
     values = level.value + regime.slope.value * moving_steps + model.long_range.seasonal_at(times)
     # The errors of the level and of the slope come from the same readings, so they add up.

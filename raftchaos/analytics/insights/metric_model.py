@@ -21,7 +21,7 @@ _DEFAULT_LIFETIME_SECONDS: Final = 600.0
 MAX_LIFETIME_SECONDS: Final = 3600.0
 """A model of the host is replaced after this time, even if all readings have agreed with it."""
 LIFETIME_PER_HISTORY: Final = 2.0
-"""A model is used for at most this many times as long as its history."""
+"""The longest time for which a model is used, as a multiple of the length of its history."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,7 +35,7 @@ class Subject:
     proxy: str | None = None
     endpoints: tuple[str, ...] = ()
     lifetime_seconds: float = _DEFAULT_LIFETIME_SECONDS
-    """How long the model has to last until the next one is ready. Its forecast reaches this much further."""
+    """The time until the next model is ready. The short forecast is extended by this time."""
 
     @property
     def metric(self) -> str:
@@ -49,13 +49,13 @@ class MetricModel:
 
     descriptor: MetricDescriptor
     forecast: Forecast
-    """Each step of the near future."""
+    """The short forecast, with a point for each step."""
     long_range: LongRangeForecast
     trend: float
     """The trend component of the last reading."""
     history_seconds: float
     history: CompactSeries | None
-    """The readings to which the model was fitted. Only those of a resource are needed again."""
+    """The readings to which the model was fitted, or None unless the metric is a resource that can run out."""
     baseline: Baseline
     proxy: str | None
     endpoints: tuple[str, ...]

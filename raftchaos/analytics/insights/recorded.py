@@ -1,4 +1,4 @@
-"""Gives the tracker the metrics of a recording, lists their insights, and compares past ones with what happened.
+"""The insights of the metrics that a peer records itself, and the comparison of past insights with what happened.
 
 Each proxy is judged by itself, because a sum would let the many calls to a cache hide the failures of the service.
 """
@@ -62,7 +62,7 @@ _ROUNDING_ERROR: Final = 1e-9
 class RecordedSeries(TrackedSeries):
     """A metric of the host, of a proxy or of an endpoint."""
 
-    # There are few of them, so each refresh assesses them and each round fits them.
+    # A peer has few recorded series, so every refresh assesses them, and every round fits them.
     pace = Pace(assessment=0.0, prompt_assessment=0.0, model=0.0)
 
     def __init__(self, metric: str, source: RecordedInsights) -> None:
@@ -125,7 +125,11 @@ class RecordedSeries(TrackedSeries):
         return step * history.read(self.metric, archive_start, max(archive_start, start - step), step).reading_count
 
     def _histories(self) -> list[History]:
-        """Return the views of the recording to try. A long fault must not hide that a resource is running out."""
+        """Return the views of the recording to read from, in the order of preference.
+
+        The first leaves out faults. A resource falls back on all readings, so that a long fault cannot hide that it
+        is running out.
+        """
         history = self._source.history()
         return [history, History(self._recording)] if history.excluded and _is_resource(self.metric) else [history]
 
@@ -165,7 +169,7 @@ class RecordedInsights:
     ) -> None:
         """Start without insights. `objectives` are those for recorded metrics, which have only upper limits.
 
-        An objective without a label holds for each proxy or file system that has none of its own.
+        An objective without a label applies to each proxy or file system that has no objective of its own.
         """
         self.recording = affected_periods.recording
         self.objectives = {objective.name: objective.below for objective in objectives}
@@ -184,7 +188,10 @@ class RecordedInsights:
 
     @property
     def listed(self) -> list[tuple[RecordedSeries, Insight]]:
-        """The assessed series with their outcomes, most urgent first. An endpoint needs a warning of its own."""
+        """The series to list, each with its latest assessment, most urgent first.
+
+        An endpoint is listed only if it has a warning that the insight of its proxy does not already give.
+        """
         insights = {metric: series.assessment for metric, series in self.series.items() if series.assessment}
         listed = [
             insight
@@ -206,11 +213,11 @@ class RecordedInsights:
 
     @property
     def unknown_resources(self) -> list[str]:
-        """The metrics without an insight that could run out, as a disk could after a long gap in its history."""
+        """The resources that can run out but have no insight, such as a disk after a long gap in its history."""
         return [metric for metric in self.missing if describe(metric).is_exhaustible]
 
     def history(self) -> History:
-        """Return the recording without the effects of faults, which are measured at most once a second."""
+        """Return the recording without the effects of faults. The result is cached for the current second."""
         second = self.recording.present // 1
         key = (second, list(self.recording.faults.intervals(second)))
         if key != self._history_key:
@@ -288,7 +295,10 @@ class RecordedInsights:
         return {metric: trend for metric, series in self.series.items() if (trend := series.trend_per_hour) is not None}
 
     def _check_due(self) -> None:
-        """Move the insights whose time has come to `past`. Those whose step has no fault-free reading are dropped."""
+        """Compare each insight whose predicted time has come with the actual reading, and move it to `past`.
+
+        An insight is dropped if there is no fault-free reading at that time.
+        """
         complete_until = self.recording.complete_until(1)
         due = [insight for insight in self._pending if insight.due_at + insight.step_seconds <= complete_until]
         for insight in due:
@@ -313,8 +323,8 @@ class RecordedInsights:
 def _suspect_endpoints(history: History, metric: str) -> list[str]:
     """Return the endpoints that have moved furthest toward a limit of theirs, worst first.
 
-    Reading every endpoint's whole history would take too long. Its latest minutes are compared with the last hour,
-    and, to notice a slow degradation, with the beginning of the history.
+    Reading every endpoint's whole history would take too long. An endpoint's latest minutes are therefore compared only
+    with its last hour and, to notice a slow degradation, with the beginning of its history.
     """
 
     def read_all(start: float, step: int) -> dict[str, Series]:
@@ -358,7 +368,7 @@ def with_outcome(insight: Insight, actual: float) -> Insight:
 
 
 def _proxy_behind(recording: ChaosAnalytics, metric: str) -> str | None:
-    """Return the proxy that a metric names, or else that of its endpoint."""
+    """Return the proxy that serves a metric's endpoint, or else the proxy that the metric names, if any."""
     endpoint = endpoint_of(metric)
     return recording.proxy_of(endpoint) if endpoint else proxy_of(metric)
 

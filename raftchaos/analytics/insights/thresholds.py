@@ -23,7 +23,7 @@ _MIN_ERROR_INCREASE: Final = 0.02
 _MAX_ERROR_RATIO: Final = 0.1  # More errors are never normal, however long they have lasted.
 _USUAL_RANGE_QUANTILES: Final = (0.1, 0.9)
 _FIRST_READINGS: Final = ((30, 1.0), (12, 1.5), (5, 2.0))
-"""Numbers of first readings, each with the factor by which later ones must exceed them. Fewer need a clearer change."""
+"""Pairs of a number of first readings, and the factor by which later readings must exceed them to be a degradation."""
 _TRAFFIC_RISE_FACTOR: Final = 3.0  # Traffic often doubles within an hour of the morning.
 _TRAFFIC_DROP_FACTOR: Final = 5.0  # Traffic often halves in the evening, which is no reason for a warning.
 _TRAFFIC_CHANGE_SECONDS: Final = 3600
@@ -39,10 +39,13 @@ class Baseline:
     high: float
     """The upper end of the usual range."""
     limits: tuple[Limit, ...]
-    """At most one limit for each side, the upper one first. A recorded metric always has an upper one."""
+    """At most one limit for each side, the upper one first. A recorded metric always has an upper limit."""
 
     def allowing_for(self, seasonal: Floats) -> Baseline:
-        """Move the limits from history beyond the extremes of a season, which may be too brief for the usual range."""
+        """Return a copy whose history-based limits lie beyond the extremes of the `seasonal` component.
+
+        A seasonal peak may be too brief to widen the usual range, and would otherwise cause a warning in each cycle.
+        """
         limits = []
         for limit in self.limits:
             value = limit.value
@@ -55,7 +58,10 @@ class Baseline:
         return Baseline(self.usual, self.low, self.high, tuple(limits))
 
     def tolerating(self, objective: float | None) -> Baseline:
-        """Raise the upper limit to an objective, if there is one. An endpoint is not held to more than its proxy."""
+        """Return a copy whose upper limit is at least `objective`, if there is one.
+
+        This keeps the limit of an endpoint from being stricter than the objective of its proxy.
+        """
         upper, *others = self.limits
         if objective is None or objective < upper.value:
             return self
@@ -122,11 +128,11 @@ def find_baseline(metric: MetricDescriptor, series: Series, objective: float | N
 
 
 def _reference_readings(kind: ObjectiveKind, series: Series) -> Floats:
-    """Return the readings that define what is usual.
+    """Return the readings that define a metric's usual range.
 
-    They are the older half, or only the first ones if the metric has stayed above those for all of the newer half. A
-    slow or lasting degradation thus does not raise its own limit. Traffic is expected to change slowly, so only its
-    last hour is left out, and the time since it has stopped.
+    These are normally the older half of the series. If nearly all of the newer half is above the very first readings,
+    only those first readings count, so that a slow or lasting degradation does not raise its own limit. Slow changes of
+    traffic are normal, so for traffic only the last hour is left out, and any trailing time without requests.
     """
     readings = series.readings
     half = len(readings) // 2

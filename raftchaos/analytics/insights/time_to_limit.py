@@ -1,7 +1,7 @@
 """Adds the time until a limit to an insight, up to 30 days ahead.
 
-The time of a resource comes from `forecasts.depletion` alone, whether it is minutes or weeks away. That of a load or a
-latency comes from its model. Every expected crossing is reported, but only one within a week is a warning.
+For a resource, `forecasts.depletion` estimates that time, whether it is minutes or weeks away. For a load or a latency,
+the model's long-range forecast gives it. Every expected crossing is reported, but only one within a week is a warning.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from raftchaos.analytics.series import Floats, Series
 WARNING_SECONDS: Final = 7 * DAY
 """A crossing that is expected within this time is a warning."""
 _HYSTERESIS: Final = 10 / 7
-"""A warning lasts while its crossing is this much further away, or its rise this much smaller, than it had to be."""
+"""The factor by which an existing warning tolerates a later crossing, or a smaller rise, than a new warning needs."""
 _MAX_DIP_SECONDS: Final = 300  # An improvement ends a warning only once it has lasted longer than this.
 _MIN_PEAK_GROWTH: Final = 0.05  # Peaks are growing if they rise by this share of the whole range of their forecast.
 
@@ -68,6 +68,7 @@ def with_time_to_limit(
 
 
 def _with_end_of_forecast(insight: Insight, model: MetricModel) -> Insight:
+    """Return the insight with the last prediction of the long-range forecast, if that is beyond its own horizon."""
     end = model.long_range.end
     if end <= insight.due_at:
         return insight
@@ -90,7 +91,8 @@ def _is_near(crossing: Crossing, now: float, *, has_warning: bool) -> bool:
 def _assess_resource(insight: Insight, model: MetricModel, readings: _Readings, *, has_warning: bool) -> Insight | None:
     """Return the insight with the time at which its resource runs out, or None if the series behaves like a load.
 
-    The short forecast would continue the rise before each routine clean-up, so only its verdict on the present is kept.
+    A crossing that the short forecast predicts is discarded, because that forecast continues the rise before each
+    routine clean-up. A breach that has already begun is kept.
     """
     outcomes = [_assess_limit(insight, limit, readings, has_warning=has_warning) for limit in model.baseline.limits]
     running_out = [outcome for outcome in outcomes if isinstance(outcome, Insight)]
@@ -104,6 +106,7 @@ def _assess_resource(insight: Insight, model: MetricModel, readings: _Readings, 
 
 
 def _assess_limit(insight: Insight, limit: Limit, readings: _Readings, *, has_warning: bool) -> Insight | NoEstimate:
+    """Return the insight with the time until one limit. A brief dip of the readings does not end a warning."""
     outcome = _with_estimate(insight, limit, readings, has_warning=has_warning)
     if not has_warning or (isinstance(outcome, Insight) and outcome.status.is_warning):
         return outcome
@@ -113,7 +116,7 @@ def _assess_limit(insight: Insight, limit: Limit, readings: _Readings, *, has_wa
         crossing = Crossing(earliest=insight.made_at, expected=insight.made_at, latest=None)
         return replace(insight, status=InsightStatus.APPROACHING, limit=limit, crossing=crossing)
     before_dip = _with_estimate(insight, limit, until_peak, has_warning=True)
-    # Holding on to a crossing within the hour would announce it although the resource has just been freed.
+    # A crossing within the hour is not kept, or it would be announced although the resource has just been freed.
     if isinstance(before_dip, Insight) and (before_dip.seconds_to_limit(insight.made_at) or 0.0) > IMMINENT_SECONDS:
         return before_dip if before_dip.status.is_warning else outcome
     return outcome
@@ -127,6 +130,7 @@ def _is_at_limit(insight: Insight, limit: Limit, latest_peak: float) -> bool:
 
 
 def _with_estimate(insight: Insight, limit: Limit, readings: _Readings, *, has_warning: bool) -> Insight | NoEstimate:
+    """Return the insight with the crossing and the projection that `estimate_time_left` gives for one limit."""
     level = _level_of_exhaustion(limit)
     sign = 1 if limit.side == "upper" else -1
     time_left = estimate_time_left(
@@ -179,12 +183,18 @@ def _with_estimate(insight: Insight, limit: Limit, readings: _Readings, *, has_w
 
 
 def _level_of_exhaustion(limit: Limit) -> float:
-    """Return the usage whose time is reported. A default limit only leaves time to act before the resource is full."""
+    """Return the usage for which the remaining time is reported.
+
+    This is the limit, or 100 % for a default limit, which only serves to leave time to act.
+    """
     return FULL_PERCENT if limit.source == "default" else limit.value
 
 
 def _without_contradiction(insight: Insight, model: MetricModel, limit: Limit) -> Insight:
-    """Give an insight without a crossing a flat projection if its model, which expects no clean-ups, has a crossing."""
+    """Return an insight without a crossing in a form whose chart shows none either.
+
+    The model expects no clean-ups, so its forecast may still pass the limit. A flat projection then replaces it.
+    """
     level = _level_of_exhaustion(limit)
     by_model = model.long_range.time_to_limit(replace(limit, value=level), insight.made_at)
     if by_model is None and not insight.is_beyond_limit(insight.predicted):
@@ -195,7 +205,7 @@ def _without_contradiction(insight: Insight, model: MetricModel, limit: Limit) -
 
 
 def _joined(history: Series, recent: Series, newest: Series | None) -> _Readings:
-    """Return the history until `recent` begins, `recent`, and what `newest` has after it, up to the last reading."""
+    """Join the history and the finer `recent` and `newest` readings into one series that ends with a reading."""
     history = history.between(0, recent.times[0])
     gap_times = np.arange(history.end, recent.times[0], history.step) if len(history) else np.empty(0)
     parts: list[Series | _Readings] = [history, _Readings(gap_times, np.full(len(gap_times), np.nan)), recent]
@@ -218,7 +228,7 @@ def _until_latest_peak(readings: _Readings, limit: Limit) -> _Readings:
 
 
 def _assess_load(insight: Insight, model: MetricModel, recent: Series, *, has_warning: bool) -> Insight:
-    """Return the insight with the first crossing of the long-range forecast, if that is more urgent."""
+    """Return the insight with the first crossing of the long-range forecast, if that makes it more urgent."""
     forecast = model.long_range
     levels = [insight.current]
     if has_warning:
@@ -243,7 +253,10 @@ def _assess_load(insight: Insight, model: MetricModel, recent: Series, *, has_wa
 
 
 def _crossing_of_forecast(forecast: LongRangeForecast, limit: Limit, current: float, now: float) -> Crossing | None:
-    """Return when a forecast crosses a limit. It is shifted if `current` is better than its interval allows."""
+    """Return when a forecast crosses a limit, or None if it does not.
+
+    If `current` is on the safe side of the forecast's interval, the whole forecast is first shifted by that distance.
+    """
     predicted = forecast.at(now)
     best_predicted = min(predicted.low, predicted.high, key=limit.excess)
     improvement = best_predicted - min(current, best_predicted, key=limit.excess)
@@ -258,9 +271,10 @@ def _crossing_of_forecast(forecast: LongRangeForecast, limit: Limit, current: fl
 
 
 def _is_worsening(forecast: LongRangeForecast, limit: Limit) -> bool:
-    """Return whether the last cycle of a forecast goes further toward a limit, or beyond it, than the first.
+    """Return whether the peaks of a forecast move toward a limit, from its first cycle to its last.
 
-    The next peak of a season would otherwise keep a warning on forever. So would a rise that is reset regularly.
+    Without this test, the next peak of a steady season would keep a warning on forever. A rise that has been reset more
+    than once does not count as worsening, for the same reason.
     """
     if len(forecast.cleanups) > 1:
         return False

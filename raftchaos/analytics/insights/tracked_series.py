@@ -17,21 +17,21 @@ from raftchaos.analytics.series import Series
 from raftchaos.common.errors import RaftchaosError
 
 RECENT_READINGS: Final = 90
-"""The current regime is looked for in this many readings."""
+"""The number of latest readings in which the current regime is found."""
 SUFFICIENT_HISTORY_SECONDS: Final = 3 * 86_400
-"""A history of this length tells a trend from a daily season, so the loss of what came before no longer matters."""
+"""A history of this length can tell a trend from a daily season, so it does not count as cut short."""
 _MODEL_EXPIRY_SECONDS: Final = 2 * MAX_LIFETIME_SECONDS  # A model that cannot be replaced serves for this long.
 _OUTGROWN_FACTOR: Final = 2.0  # A history that has grown by this factor supports a much better model.
 
 
 class Pace(NamedTuple):
-    """The ages, in seconds, at which the results of a series are renewed."""
+    """How often the results of a series are renewed, as their maximum ages in seconds."""
 
     assessment: float
     prompt_assessment: float
-    """The age of an assessment while the readings have left the forecast, or a limit is near."""
+    """The maximum age of an assessment while the readings have left the forecast, or a limit is near."""
     model: float
-    """The age from which a round of fits includes the series."""
+    """The age of a model from which the next round of fits replaces it."""
 
 
 class LatestReadings(NamedTuple):
@@ -42,7 +42,7 @@ class LatestReadings(NamedTuple):
 
 
 class TrackedSeries(ABC):
-    """A tracked series. After each `refresh`, it has either an `insight` or the reason why that is `missing`."""
+    """A series with its model. After each `refresh`, it has an `insight`, or else `missing` says why not."""
 
     pace: ClassVar[Pace]
 
@@ -58,9 +58,9 @@ class TrackedSeries(ABC):
         self.refreshed_at = -math.inf
         self.is_fit_due = False
         self.is_outdated = False
-        """Whether a new fit would help: there was none, the last one failed, or the readings left or outgrew it."""
+        """Whether the model is missing, failed to refit, disagrees with the readings, or knows too few of them."""
         self.headroom = math.inf
-        """The distance to the nearest limit, as a multiple of the range of the history. It orders the first fits."""
+        """The distance to the nearest limit, relative to the history's range. Small ones are fitted first."""
         self._history_start = -math.inf
         self._outgrown_at = math.inf
         self._is_cut_short = False
@@ -97,7 +97,7 @@ class TrackedSeries(ABC):
 
     @property
     def assessment(self) -> Insight | None:
-        """The `outcome`, if that is an insight."""
+        """The result of the last refresh if it is an insight, even one that is not reported."""
         return self.outcome if isinstance(self.outcome, Insight) else None
 
     @property
@@ -107,14 +107,17 @@ class TrackedSeries(ABC):
 
     @property
     def missing(self) -> NoInsightReason | None:
-        """The reason why there is no insight to report. A history that was cut short can warn, but not reassure."""
+        """The reason why there is no insight to report, or None if there is one.
+
+        If the history was cut short, an insight with the status OK is withheld, since the lost part may show a rise.
+        """
         if isinstance(self.outcome, NoInsightReason):
             return self.outcome
         return NoInsightReason.HISTORY_CUT if self._is_cut_short and self.outcome.status is InsightStatus.OK else None
 
     @property
     def trend_per_hour(self) -> float | None:
-        """The slope that leads to the expected time of a resource, or else the drift of the model, if there is one."""
+        """The change per hour: the slope of a resource's projection, or else the model's drift, or else None."""
         if self.insight is not None and self.insight.projection is not None:
             return 3600 * self.insight.projection.per_second
         return None if self.model is None else 3600 * self.model.long_range.drift_per_second
@@ -122,7 +125,7 @@ class TrackedSeries(ABC):
     # ---- Fits
 
     def start_fit(self) -> Subject | None:
-        """Return what `fit_all` needs, or None if the readings do not suffice."""
+        """Return the input for `fit_all`, or None if there are too few readings."""
         subject = self.subject()
         if isinstance(subject, NoInsightReason):
             self._forget_expired_model()
@@ -132,7 +135,10 @@ class TrackedSeries(ABC):
         return subject
 
     def finish_fit(self, result: MetricModel | RaftchaosError) -> None:
-        """Store the outcome of a fit. After an error, the previous model stays, so that a busy host hides nothing."""
+        """Store the result of a fit.
+
+        After an error, the previous model stays until it expires, so a fit that fails on a busy host ends no warning.
+        """
         self.fit_attempted_at = self.now()
         self._assessed_at = -math.inf
         if isinstance(result, MetricModel):
@@ -146,7 +152,7 @@ class TrackedSeries(ABC):
         return self.fitted_at is not None and self.now() - self.fitted_at > _MODEL_EXPIRY_SECONDS
 
     def _forget_expired_model(self) -> None:
-        """Let a series that has lacked readings for hours start anew when they return."""
+        """Discard an expired model, so that the series gets a first fit again when its readings return."""
         if self._has_expired_model():
             self.model = None
             self.fitted_at = None
@@ -185,7 +191,7 @@ class TrackedSeries(ABC):
         return assess(model, latest.recent, latest.short_window, now, None if previous is None else previous.status)
 
     def _await_model(self) -> NoInsightReason:
-        """Ask for the first fit as soon as the readings allow it, and return why there is no model yet."""
+        """Request the first fit if there are enough readings, and return why there is no model yet."""
         if not self.is_fit_due and (obstacle := self._obstacle_to_fit()):
             return obstacle
         self.is_outdated = True

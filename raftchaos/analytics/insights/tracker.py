@@ -31,7 +31,7 @@ class Fit(NamedTuple):
 
 
 class InsightTracker:
-    """All series that one peer analyzes. Their sources keep the two collections current."""
+    """The series that one peer analyzes. The caller keeps `recorded_series` and `series_by_objective` current."""
 
     def __init__(self) -> None:
         self.recorded_series: Sequence[TrackedSeries] = ()
@@ -65,7 +65,7 @@ class InsightTracker:
     # ---- Fits
 
     def begin_round(self, candidates: Iterable[TrackedSeries]) -> None:
-        """Queue the fits of all candidates whose models are old for their pace, and of the oldest outdated ones."""
+        """Queue the fit of each candidate that has no model or an old one, and of a limited number of outdated ones."""
         outdated = []
         for series in candidates:
             if series.fit_attempted_at is None or abs(series.now() - series.fit_attempted_at) >= series.pace.model:
@@ -108,10 +108,11 @@ class InsightTracker:
         return [*self.recorded_series, *self.objective_series]
 
     def _waiting_for_fit(self) -> list[TrackedSeries]:
-        """Return the series whose fit is due, in an order in which none waits for the backlog of another source.
+        """Return the series whose fit is due, in a fair order.
 
-        The recording and the objectives take turns. First fits precede refits, and begin with the objective that has
-        had the fewest, at the series that is nearest to its limit.
+        Recorded series and the series of objectives take turns. Within each group, the oldest fit is renewed first,
+        and a series without one comes before all others. Among those, the objective with the fewest fitted series comes
+        first, and then the series that is nearest to its limit.
         """
         fit_counts = Counter(series.objective for series in self._all_series() if series.fit_attempted_at is not None)
 

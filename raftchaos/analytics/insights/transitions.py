@@ -2,8 +2,9 @@
 
 The level of a metric comes from several readings of up to a minute, so it follows a sudden change minutes late. As in a
 multiwindow alert (Google, *The Site Reliability Workbook*, chapter 5), a short window decides whether a breach is
-going on right now. Its readings are noisy and far from normal, so they are judged by a run test: the newest ones must
-all be on one side of a threshold, for longer than the readings before them make plausible.
+going on right now. These *short readings* are noisy and not normally distributed, so a run test judges them: the newest
+must all be on one side of a threshold, in a run that would be unlikely given the readings before it. The readings that
+give the level are called *long readings* here.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class ShortWindow:
 
     metric: MetricDescriptor
     read: Callable[[int], Series]
-    """Returns the given number of the newest seconds. Latencies are slow to read, so no more is read than needed."""
+    """A function that returns the readings of the last N seconds. It is called on demand, as latencies load slowly."""
     step: int = SHORT_STEP
     """The seconds per reading."""
 
@@ -60,7 +61,7 @@ class ShortWindow:
         return self.read(_CONTEXT_STEPS * self.step).readings
 
     def newest_readings(self) -> Floats:
-        """Return the readings that give the present value, of which there may be none."""
+        """Return the last few readings, whose mean is the value after a sudden change. There may be none."""
         return self._context()[-DECISIVE_SHORT_READINGS:]
 
     def shows_breach(self, limit: Limit, recent: Series, *, was_breached: bool) -> bool:
@@ -98,7 +99,7 @@ class ShortWindow:
     def without_ended_breaches(self, limit: Limit, recent: Series, usual: float) -> Series:
         """Return the long readings with gaps in place of the breaches that have ended abruptly.
 
-        A line through such a breach would predict that it continues, or comes back.
+        A line that is fitted through such a breach would predict that the breach continues or returns.
         """
         positions = np.flatnonzero(np.isfinite(recent.values))
         readings = recent.readings
@@ -116,7 +117,7 @@ class ShortWindow:
                 if excesses[run[-2:]].max() - following[0] < abs(breach_value - usual) / 2:
                     continue  # A gradual recovery is a trend like any other.
             else:
-                # Without the end of a gradual rise, its beginning would look like the present. A jump has no beginning.
+                # Only a jump is removed here. The remaining start of a gradual rise would pass for the present.
                 change = excesses[run[:2]].max() - excesses[max(0, run[0] - 1)]
             if change > min_change and (
                 len(following) == _READINGS_AFTER_BREACH or self.shows_recovery(limit, breach_value, usual)

@@ -49,9 +49,9 @@ _OBJECTIVE_ADVICE: Final = {
     ),
     ObjectiveKind.SATURATION: "Find out what uses up the resource, and free some of it or add capacity.",
 }
-"""The advice holds for either side, since a query may return the successes or the free space."""
+"""The advice for objectives. It suits upper and lower limits, as a query may return successes or free space."""
 _TIME_UNITS: Final = (("days", 86_400), ("hours", 3600), ("min", 60))
-_MAX_LATEST_RATIO: Final = 20  # A later end of a range tells nothing, as in "in 40 min (27 to 9000)".
+_MAX_LATEST_RATIO: Final = 20  # A later end of a range is left out, as it says nothing in "in 40 min (27 to 9000)".
 
 
 def with_wording(insight: Insight) -> Insight:
@@ -176,7 +176,7 @@ def _crossing_time(insight: Insight) -> str | None:
 
 
 def _distant_time(insight: Insight) -> str | None:
-    """Say when a resource runs out or a crossing after the short forecast is expected, or return None if neither is."""
+    """Return a phrase for when a resource runs out, or for a crossing beyond the short forecast, or else None."""
     crossing = insight.crossing
     if crossing is None or crossing.expected is None:
         return None
