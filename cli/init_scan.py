@@ -128,13 +128,15 @@ def run_saved_scan(
 ) -> tuple[ReportWithResult, str]:
     """Run the saved scan, and return its report and the service's origin. Print the report only if interrupted."""
     from raftchaos.cli.commands.scan import plan_from_arguments
+    from raftchaos.cli.scan_files import keep_details
     from raftchaos.cli.views.scan import scan_parts
     from raftchaos.scan.wording.summary import with_result
 
     def show_partial_result(scan: Scan, result: ScanResult) -> None:
         report = with_result(scan.report(), result)
         print_scan_notes(scan)
-        show(output, {"scan": report}, *scan_parts(report, findings))
+        details = keep_details(report) if output == "table" else None
+        show(output, {"scan": report}, *scan_parts(report, findings, details))
 
     arguments = ["--config", str(config_file), *options.engine_arguments, "--", *options.program]
     plan = plan_from_arguments(arguments, password)

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import os
+import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos.cli.views.output import as_yaml
+from raftchaos.cli.views.output import as_yaml, sanitize
 from raftchaos.common.errors import UsageError
 from raftchaos.common.system.files import read_text
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
+from raftchaos.scan.reports import SCAN_FORMATS, render_scan_report
+from raftchaos.scan.results.report import ScanReport
 from raftchaos.scan.wording.accepted import accepted_document, parse_accepted
 
 _ACCEPTED_HEADER: Final = """\
@@ -39,6 +42,26 @@ def find_project_file(*preferred: Path | None) -> str | None:
         if file is not None and os.path.isfile(file) and file.resolve().is_relative_to(folder):
             return file.resolve().relative_to(folder).as_posix()
     return None
+
+
+def keep_details(report: ScanReport, requested_files: Sequence[Path] = ()) -> str:
+    """Return where a person can read the whole report, so that nobody has to scan again for it.
+
+    That is the first of the requested files in HTML or Markdown, or else a new temporary one that only the user can
+    read.
+    """
+    for file in requested_files:
+        if file.suffix in (SCAN_FORMATS["html"], SCAN_FORMATS["markdown"]):
+            return str(file)
+    try:
+        descriptor, name = tempfile.mkstemp(prefix="raftchaos-scan-", suffix=SCAN_FORMATS["markdown"])
+        with open(descriptor, "w", encoding="utf-8", errors="replace") as stream:
+            stream.write(sanitize(render_scan_report(report, "markdown")))
+    except OSError:
+        return "scan again with --verbose or --report FILE."
+    path = Path(name)
+    # The value of that variable is often too long for a line.
+    return f"$TMPDIR/{path.name}" if path.parent == Path(os.environ.get("TMPDIR", "")) else name
 
 
 def read_accepted(file: Path) -> tuple[AcceptedEntry, ...]:

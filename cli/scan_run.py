@@ -95,10 +95,10 @@ def run_scan(
         previous_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
         try:
             print_note("interrupted")
-            if scan.result is not None:
-                show_partial_result(scan, scan.result)
             print_note("the scan's faults are reverted")  # They have ended with its proxy process.
             _print_closed_proxies(plan)
+            if scan.result is not None:
+                show_partial_result(scan, scan.result)
         finally:
             signal.signal(signal.SIGINT, previous_handler)
         raise

@@ -682,6 +682,7 @@ def _show_result(
 ) -> None:
     """Print the findings if the service was scanned, the written files, and the next steps."""
     from raftchaos.cli.init_scan import exec_command, scan_arguments
+    from raftchaos.cli.scan_files import keep_details
     from raftchaos.cli.views.scan import scan_parts
 
     scan_file = project.settings_files[0].with_name(DEFAULT_CONFIG.name)
@@ -708,5 +709,7 @@ def _show_result(
         "commands": [step.command for step in steps],
         "scan": report,
     }
-    scan_lines = [] if report is None else [*scan_parts(report, findings), ""]
+    scan_lines = []
+    if report is not None and output == "table":
+        scan_lines = [*scan_parts(report, findings, keep_details(report)), ""]
     show(output, data, *scan_lines, escape("\n".join(lines)))

@@ -50,7 +50,7 @@ def command(files: tuple[Path, ...], reports: tuple[Path, ...], verbose: bool, o
             raise UsageError(f"--report {file} would overwrite the report of a shard", hint="choose another name")
     report = merge_reports(list(map(_read_shard, files)))
     try:
-        show(output, report, *scan_parts(report, FindingsView(verbose=verbose)))
+        show(output, report, *scan_parts(report, FindingsView(verbose=verbose), "merge again with --verbose."))
     finally:  # The files are written even if standard output is closed.
         for file in reports:
             write_report_file(render_scan_report(report, format_for_path(file, SCAN_FORMATS)), file)

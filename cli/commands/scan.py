@@ -435,15 +435,17 @@ def _show_result(scan: Scan, result: ScanResult, options: ScanOptions, findings:
     from msgspec.structs import replace
 
     from raftchaos.cli.files import write_report_file
-    from raftchaos.cli.scan_files import find_project_file
+    from raftchaos.cli.scan_files import find_project_file, keep_details
     from raftchaos.cli.views.scan import scan_parts
     from raftchaos.scan.wording.summary import with_result
 
     project_file = find_project_file(options.config, options.accepted, options.application)
     report = with_result(replace(scan.report(), project_file=project_file), result)
     print_scan_notes(scan)
+    is_abridged = options.output == "table" and not options.verbose
+    details = keep_details(report, options.reports) if is_abridged else None
     try:
-        show(options.output, report, *scan_parts(report, findings))
+        show(options.output, report, *scan_parts(report, findings, details))
     finally:  # The files are written even if standard output is closed.
         for file in options.reports:
             write_report_file(render_scan_report(report, format_for_path(file, SCAN_FORMATS)), file)

@@ -1,7 +1,7 @@
 """The report of a scan in the terminal.
 
 A *scan* injects faults at each call that a service makes to its *dependencies*, and reports each weakness as a
-*finding*. By default, the report is short enough to be read to the end. `--verbose` and the report files have the rest.
+*finding*. By default, a few lines follow the findings and suspicions. `--verbose` and the report files have the rest.
 """
 
 from __future__ import annotations
@@ -9,31 +9,20 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from msgspec.structs import replace
-
 from raftchaos.cli.views.output import (
-    colorize,
     escape,
 )
+from raftchaos.cli.views.scan_ending import ending_lines
 from raftchaos.cli.views.scan_findings import FindingsView
-from raftchaos.cli.views.scan_text import COLUMN_GAP, first_destinations, one_line, text_width, wrap
-from raftchaos.common.verdict import Verdict
-from raftchaos.reports.text import count_of
+from raftchaos.cli.views.scan_text import COLUMN_GAP, one_line, text_width, wrap
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.reports.findings import acceptance_notes, new_findings, suspicion_notes
-from raftchaos.scan.results.report import MatrixRow
-from raftchaos.scan.results.scan_result import ReportWithResult
-from raftchaos.scan.wording.coverage import describe_gaps, describe_limits
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from raftchaos.scan.results.report import DependencyMatrix, ScanReport, TrialTable
 
-_GAP_LINES: Final = 5
-_MAX_MATRIX_ROWS: Final = 8
-_MAX_NOTES: Final = 3
-"""With these three, the titles of the findings are still on the screen when the verdict appears."""
 _CRITICALITY_STYLES: Final = {
     Criticality.REQUIRED: "bold",
     Criticality.OPTIONAL: "green",
@@ -44,68 +33,29 @@ _CRITICALITY_STYLES: Final = {
 }
 
 
-def scan_parts(report: ScanReport, findings: FindingsView | None = None) -> list[RenderableType]:
-    """Return the lines of a scan's report. The verdict comes last, where it stays on the screen.
+def scan_parts(
+    report: ScanReport, findings: FindingsView | None = None, details: str | None = None
+) -> list[RenderableType]:
+    """Return the lines of a scan's report. The ending comes last, where it stays on the screen.
 
     Args:
         findings: The view that has shown findings during the scan. If it is verbose, so is the whole report.
+        details: Where the reader finds what is not printed, such as the path of a report.
     """
     findings = findings or FindingsView()
-    verbose = findings.verbose
-    lines = findings.final_lines(new_findings(report))
+    lines = [] if report.trials is None else _trial_lines(report.trials)
+    lines += findings.final_lines(new_findings(report))
     if report.former_findings:
         lines += ["", *(escape(line) for note in report.former_findings for line in wrap(note, "  ", "    "))]
-    lines += _matrix_lines(report.matrix) if verbose else _brief_matrix_lines(report.matrix)
-    if report.trials is not None:
-        lines += _trial_lines(report.trials)
-    lines += _list_lines("Accepted findings", acceptance_notes(report))
     lines += _list_lines("Suspicious", suspicion_notes(report))
-    lines += _list_lines("Not tested", report.not_tested) if verbose else _brief_gap_lines(report)
-    untouched = report.untouched_destinations
-    lines += _list_lines("Called without faults", untouched if verbose else first_destinations(untouched))
-    lines += _list_lines("Left behind", report.left_behind)
-    verdict_label = f"Scan {report.verdict}: "
-    first_line, *other_lines = wrap(report.summary, verdict_label, "")
-    lines += ["", f"Scan {colorize(report.verdict)}: {escape(first_line.removeprefix(verdict_label))}"]
-    return [*lines, *map(escape, other_lines)]
-
-
-def _brief_gap_lines(report: ScanReport) -> list[str]:
-    """Return the most important gaps in about five lines, and the limits. None is cut off before its remedy."""
-    gaps = report.not_tested
-    limits: tuple[str, ...] = ()
-    if isinstance(report, ReportWithResult):
-        gaps = describe_gaps(report.result, is_brief=True)
-        limits = tuple(describe_limits(report.result))
-    if report.verdict is Verdict.INCONCLUSIVE:  # The gaps are then the result, and the summary refers to them.
-        return _list_lines("Not tested", (*gaps, *limits))
-    listed_gaps = []
-    line_count = 0
-    for gap in gaps:
-        if line_count + 1 >= _GAP_LINES:  # Hardly any gap fits into a single line.
-            break
-        listed_gaps.append(gap)
-        line_count += len(_item_lines(gap))
-    title = "Not tested"
-    if len(listed_gaps) < len(gaps):
-        title += f" (--verbose and --report have {count_of(len(gaps) - len(listed_gaps), 'more reason')})"
-    return _list_lines(title, (*listed_gaps, *limits))
-
-
-def _brief_matrix_lines(matrix: DependencyMatrix) -> list[str]:
-    """Return the first rows that say what a request needs, and the first notes."""
-    rows = tuple(row for row in matrix.rows if not _is_unknown(row))[:_MAX_MATRIX_ROWS]
-    notes = matrix.notes[:_MAX_NOTES]
-    lines = _matrix_lines(replace(matrix, rows=rows, notes=notes))
-    omitted = {"more request": len(matrix.rows) - len(rows) if rows else 0, "more note": len(matrix.notes) - len(notes)}
-    if lines and any(omitted.values()):
-        counts = " and ".join(count_of(count, noun) for noun, count in omitted.items() if count)
-        lines.append(f"  --verbose and --report have {counts}.")
-    return lines
-
-
-def _is_unknown(row: MatrixRow) -> bool:
-    return {cell.criticality for cell in row.cells} - {Criticality.UNUSED} == {Criticality.UNKNOWN}
+    if findings.verbose:
+        lines += _matrix_lines(report.matrix)
+        lines += _list_lines("Accepted findings", acceptance_notes(report))
+        lines += _list_lines("Not fully tested", report.not_tested)
+        lines += _list_lines("Called without faults", report.untouched_destinations)
+        lines += _list_lines("Left behind", report.left_behind)
+        lines += _list_lines("Notes", report.notes)
+    return [*lines, "", *ending_lines(report, None if findings.verbose else details)]
 
 
 def _matrix_lines(matrix: DependencyMatrix) -> list[str]:

@@ -259,7 +259,10 @@ class NotTested:
 
     code: str
     explanation: str
-    """A clause that begins in lower case, followed by the remedy if there is one. Backticks enclose code."""
+    """A clause that begins in lower case, followed by the remedy if there is one. Backticks enclose code.
+
+    The ending of a scan shows only the clause and the sentence after it, so that sentence should say what to do.
+    """
     kind: GapKind = GapKind.UNTESTED
     needs_verification: bool = False
     """Whether no trace shows what a write has stored. A pass then needs `--verify`, wherever that write is."""

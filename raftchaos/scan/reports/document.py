@@ -56,10 +56,11 @@ def scan_document(report: ScanReport) -> Document:
         _list_section("Suspicious", map(with_code_spans, suspicion_notes(report))),
         _list_section("Left behind", report.left_behind),
         HtmlOnly(Section("About this scan", [Facts(facts)])),
+        _list_section("Notes", report.notes),
         Section("What each request needs", list(_matrix_blocks(report.matrix))),
         Section("Trials", list(_trial_blocks(report.trials))),
         _list_section("Accepted findings", acceptance_notes(report)),
-        _list_section("Not tested", map(with_code_spans, report.not_tested)),
+        _list_section("Not fully tested", map(with_code_spans, report.not_tested)),
         _list_section("Called without faults", map(with_code_spans, report.untouched_destinations)),
         HtmlOnly(Section("Calls without faults", [Table(["Request", "Dependency", "Calls"], report.calls)])),
     ]

@@ -42,7 +42,7 @@ def scan_suite(report: ScanReport) -> Suite:
     # A test case shows only one finding, so this list may have further ones.
     finding_lines = [*map(headline, report.findings), *report.former_findings]
     finding_lines += [f"Suspicious: {note}" for note in suspicion_notes(report)]
-    output = [report.summary, *finding_lines, *matrix_lines, *matrix.notes, *untouched_lines]
+    output = [report.summary, *report.notes, *finding_lines, *matrix_lines, *matrix.notes, *untouched_lines]
     output += [f"Left behind: {line}" for line in report.left_behind]
     return Suite(name="scan", cases=cases, seconds=report.duration_seconds, output_lines=output)
 

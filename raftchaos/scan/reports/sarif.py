@@ -21,9 +21,9 @@ def sarif_log(report: ScanReport) -> dict[str, Any]:
     """Return a SARIF log with one run. Accepted findings are suppressed results, and gaps are notifications."""
     checks = dict.fromkeys(finding.check for finding in report.findings)
     rules = [{"id": check, "shortDescription": {"text": check_label(check).capitalize()}} for check in checks]
-    notes = [report.summary, *report.former_findings]
+    notes = [report.summary, *report.notes, *report.former_findings]
     notes += [f"Suspicious: {note}" for note in suspicion_notes(report)]
-    notes += [f"Not tested: {gap}" for gap in report.not_tested]
+    notes += [f"Not fully tested: {gap}" for gap in report.not_tested]
     notes += [f"Left behind: {line}" for line in report.left_behind]
     invocation = {
         "executionSuccessful": report.counts.is_complete,

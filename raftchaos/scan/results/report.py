@@ -148,6 +148,21 @@ class ScanCounts(Record, frozen=True):
         return Verdict.PASSED
 
 
+class Ending(ApiObject, frozen=True, kw_only=True):
+    """The few sentences with which a scan ends. A part is null if there is nothing to say."""
+
+    outcome: str
+    """The findings by severity, and the number of suspicions. It follows the verdict, so it begins in lower case."""
+    coverage: str | None
+    """How much was tested."""
+    changes: str | None
+    """What the scan itself has changed in the service's data, or left there."""
+    reason: str | None
+    """The main reason why the scan is inconclusive or incomplete, or else the reasons that the user has accepted."""
+    next_step: str | None
+    """The one thing to do next."""
+
+
 class ScanReport(ApiObject, frozen=True, kw_only=True):
     """The report of a scan."""
 
@@ -155,7 +170,10 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     verdict: Verdict
     """`failed` if a finding is new, `inconclusive` if a reason prevents a pass, and else `passed`."""
     summary: str
-    """The reason for the verdict, in full sentences."""
+    """The `ending` as one paragraph."""
+    ending: Ending
+    notes: tuple[str, ...] = ()
+    """Sentences about the scan as a whole: its coverage by kind, what it does not cover, and all that a pass needs."""
     findings: tuple[ReportedFinding, ...]
     """The new findings and then the accepted ones, each with the most severe first."""
     former_findings: tuple[str, ...] = ()
@@ -166,7 +184,7 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     trials: TrialTable | None = None
     """The trials of a worker, or null if requests were scanned."""
     not_tested: tuple[str, ...]
-    """Sentences about what was not tested, from the most important to the limits. Code is enclosed in backticks."""
+    """What was not fully tested, from the most important to the limits. Code is enclosed in backticks."""
     untouched_destinations: tuple[str, ...]
     """The destinations that got no faults, each with the reason. Code is enclosed in backticks."""
     left_behind: tuple[str, ...] = ()

@@ -24,13 +24,14 @@ class SiteKind(StrEnum):
 
 
 class SiteCount(Record, frozen=True):
-    """How many sites of one kind a scan has tested."""
+    """How far a scan has tested the sites of one kind. Each is either complete, partial or untested."""
 
     kind: SiteKind
-    tested: Count
-    """The sites with at least one decided trial."""
     complete: Count
-    """Those of them that lack no trial. Only these count toward a pass."""
+    """The sites that lack no trial. Only these count toward a pass."""
+    partial: Count
+    """The sites that have a decided trial, but lack others."""
+    untested: Count
     total: Count
 
 
@@ -86,8 +87,9 @@ def count_sites(sites: Iterable[CountedSite]) -> dict[SiteKind, SiteCount]:
         if of_kind:
             counts[kind] = SiteCount(
                 kind=kind,
-                tested=sum(counted.is_tested for counted in of_kind),
                 complete=sum(counted.is_complete for counted in of_kind),
+                partial=sum(counted.is_tested and not counted.is_complete for counted in of_kind),
+                untested=sum(not counted.is_tested for counted in of_kind),
                 total=len(of_kind),
             )
     return counts

@@ -2,7 +2,7 @@
 
 Nothing here depends on the evidence of a check.
 
-- `summary` builds the report, and `coverage` words the matrix and the gaps.
+- `summary` builds the report, `ending` words its summary, and `coverage` the matrix and the gaps.
 - `sentences` and `workers` have the phrases that several checks share.
 - `accepted` reads and writes the file of accepted findings.
 """

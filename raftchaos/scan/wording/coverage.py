@@ -13,7 +13,7 @@ from raftchaos.capture.untouched import (
     describe_untouched,
 )
 from raftchaos.common.text import format_names
-from raftchaos.reports.text import as_sentence, count_of, format_count, format_duration, format_latency
+from raftchaos.reports.text import as_sentence, format_count, format_duration, format_latency
 from raftchaos.scan.model.cases import Case, CaseStatus, Gap, GapKind
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.outcomes import OutcomeKind
@@ -73,8 +73,8 @@ _GAPS: Final = {
     Gap.ENCRYPTED: "TLS hides the calls. Turn it off for the scan, as with `sslmode=disable` for PostgreSQL, "
     "or name a mail server with `--allow-host smtp://HOST:PORT`",
     Gap.COLD_CALL: "only some sends make the call, as when a connection is set up or a cache is filled",
-    Gap.UNATTRIBUTED_CALL: "the same calls also occur between requests, so they may be background traffic. That is "
-    "normal for a job queue's own calls. If they come from another client or a poller of yours, stop it for the scan",
+    Gap.UNATTRIBUTED_CALL: "the same calls also occur between requests. If they come from another client or a poller "
+    "of yours, stop it for the scan. Such background traffic is normal for a job queue's own calls",
     Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
     Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
     Gap.CALL_GONE: "the call of this finding does not occur. Pass the same requests, or leave out `--replay`",
@@ -108,11 +108,12 @@ _GAPS: Final = {
     Gap.SERVICE_EXITED: "the service exited during the trial. Fix that first",
     Gap.STORED_DAMAGE: "a request no longer worked as before, even after a restart. Remove what the scan has left in "
     "your data, such as a lock",
-    Gap.REQUEST_REJECTED: "the service began to reject a request with a 4xx status. Check whether its token has "
-    "expired, the scan has used up a quota or a stock, or a failed or repeated step has left data behind",
+    Gap.REQUEST_REJECTED: "the service began to reject a request with a 4xx status. Look for an expired token, a "
+    "used-up quota, or data that a step has left",
     Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",
     Gap.BATCH_JOB_FAILS: "the batch job no longer worked without faults. Remove what a failed run has left behind",
-    Gap.IRREGULAR_STEP: "the flow does not send it in every run, or it takes longer than `--timeout`. Change either",
+    Gap.IRREGULAR_STEP: "the flow does not send it in every run, or it takes longer than `--timeout`. Send it in each "
+    "run, or raise that limit",
     Gap.FLOW_FAILS: "a flow often failed without faults. Let each run create its own data",
     Gap.INVARIANT_FAILS: "`--verify` fails without faults. Correct it, restore the data, or look for a race "
     "between concurrent requests",
@@ -148,8 +149,8 @@ _GAPS: Final = {
     Gap.EXCLUDED: "`--include` or `--exclude` leaves it out",
     Gap.SHARD_MISSING: "its report is missing",
     Gap.NO_FAULT: "no fault has affected a call to it",
-    Gap.SQLITE_FILE: "the service writes this SQLite database, which got no faults. It gets them only if the scan may "
-    "read its rows, and starts a service for requests outside of Compose",
+    Gap.SQLITE_FILE: "the service writes this SQLite database, which got no faults. Let the scan read its rows, and "
+    "start the service itself. That works only for requests, and outside of Compose",
     Gap.SQLITE_UNKNOWN: "the scan could not find out whether the service writes to SQLite; its warning says why",
     Gap.NOTHING_DECIDED: "no check has decided a trial",
     Gap.REMOTE_DESTINATION: "it gets faults only with `--allow-host`",
@@ -235,27 +236,18 @@ def _explain(case: Case, result: ScanResult) -> str:
     return explain(case.reason, case.explanation, case.site.request, result)
 
 
-def describe_coverage(counts: Collection[SiteCount], trials: int) -> str:
-    """Return a sentence that counts the trials, and the sites at which at least one of them was decided."""
-    if not any(count.tested for count in counts):
-        totals = join_with_and([_count_of_sites(count.total, count.kind) for count in counts])
-        if not trials:
-            return f"The scan found {totals} to test, but finished no trial."
-        return f"The scan ran {count_of(trials, 'trial')}, but got no result for its {totals}."
-    shares = [f"{format_count(count.tested)} of {_count_of_sites(count.total, count.kind)}" for count in counts]
-    in_trials = f" in {count_of(trials, 'trial')}" if trials else ""
-    return f"Tested {join_with_and(shares)}{in_trials}."
+def describe_coverage(counts: Iterable[SiteCount]) -> list[str]:
+    """Return a sentence for each kind of site, such as "10 pairs: 2 tested fully, 7 in part and 1 not at all."."""
+    return [f"{_count_of_sites(count.total, count.kind)}: {_describe_count(count)}." for count in counts]
 
 
-def describe_partial_coverage(counts: Iterable[SiteCount], *, is_inconclusive: bool) -> str:
-    """Return a sentence that counts the tested sites which lack trials, or an empty string if there are none."""
-    partial_counts = {count.kind: count.tested - count.complete for count in counts if count.tested > count.complete}
-    if not partial_counts:
-        return ""
-    sites = join_with_and([_count_of_sites(number, kind) for kind, number in partial_counts.items()])
-    verb = "was" if sum(partial_counts.values()) == 1 else "were"
-    consequence = ", which does not count toward a pass" if is_inconclusive else ""
-    return f"Of these, {sites} {verb} tested only in part{consequence}."
+def _describe_count(count: SiteCount) -> str:
+    phrases = [f"{format_count(count.complete)} tested fully"]
+    if count.partial:
+        phrases.append(f"{format_count(count.partial)} in part")
+    if count.untested:
+        phrases.append(f"{format_count(count.untested)} not at all")
+    return join_with_and(phrases)
 
 
 def describe_uncounted_dependencies(result: ScanResult) -> str:
@@ -273,23 +265,11 @@ def describe_uncounted_dependencies(result: ScanResult) -> str:
     return " ".join(sentences)
 
 
-def coverage_facts(counts: Iterable[SiteCount]) -> list[tuple[str, str]]:
-    """Return labels and values such as "Pairs tested" and "9 of 10, 2 completely"."""
-    facts = []
-    for count in counts:
-        value = f"{format_count(count.tested)} of {format_count(count.total)}"
-        if count.tested:
-            value += f", {'all' if count.complete == count.total else format_count(count.complete)} completely"
-        facts.append((f"{_plural_of(count.kind).capitalize()} tested", value))
-    return facts
-
-
-def _count_by_kind(sites: Iterable[CountedSite]) -> str:
-    """Return a phrase for sites with gaps, such as "5 commit points (2 tested in part) and 1 call"."""
-    phrases = []
-    for count in count_sites(sites).values():
-        remark = f" ({format_count(count.tested)} tested in part)" if count.tested else ""
-        phrases.append(_count_of_sites(count.total, count.kind) + remark)
+def _count_by_kind(sites: Sequence[CountedSite]) -> str:
+    """Return a phrase for sites with gaps, such as "2 commit points tested in part and 1 call not tested"."""
+    counts = count_sites(sites).values()
+    phrases = [f"{_count_of_sites(count.partial, count.kind)} tested in part" for count in counts if count.partial]
+    phrases += [f"{_count_of_sites(count.untested, count.kind)} not tested" for count in counts if count.untested]
     return join_with_and(phrases)
 
 
@@ -302,12 +282,11 @@ def _plural_of(kind: SiteKind) -> str:
     return "dependencies" if kind is SiteKind.DEPENDENCY else f"{kind.replace('_', ' ')}s"
 
 
-def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, ...]:
-    """Return a sentence for each part of the service that was not tested, and for each note.
+def describe_gaps(result: ScanResult) -> tuple[str, ...]:
+    """Return a sentence for each part of the service that was not fully tested, and for each note.
 
-    Whole programs, files and operations come first, then commit points, and then the reasons with the most sites. The
-    most frequent one is never later than second among those, because a terminal shows only a few. A brief sentence
-    names only one site.
+    Whole programs and files come first, then commit points, and then the reasons with the most sites. Each site is
+    counted once, under its most important reason.
     """
     untested = _sites_by_explanation(result)
     sentences = _describe_left_out_services(result)
@@ -318,51 +297,35 @@ def describe_gaps(result: ScanResult, *, is_brief: bool = False) -> tuple[str, .
         names = format_names([without_backticks(entry.request) for entry in unreached])
         explanation = explain(unreached[0].reason, "", unreached[0].request, result)
         sentences.append(f"The scan did not get to {names}: {explanation}.")
-    for explanation, sites in _in_order_of_importance(untested):
-        distinct_sites = list(dict.fromkeys(sites))
-        names = _describe_sites(distinct_sites, is_brief)
-        sentences.append(f"{_count_by_kind(distinct_sites)}, namely {names}: {explanation}.")
+    for explanation, sites in sorted(untested.items(), key=lambda item: (_rank_of_kind(item[1][0]), -len(item[1]))):
+        sentences.append(f"{_count_by_kind(sites)}, namely {_describe_sites(sites)}: {explanation}.")
     operations = [
         SkippedRequest(operation.gap, operation.name, operation.cause)
         for operation in result.operations
         if operation.gap is not None and operation.gap is not Gap.EXCLUDED
     ]
-    if is_brief and operations:
-        sentences.append(f"{count_of(len(operations), 'operation')} of the OpenAPI document, as listed above.")
-    sentences += _describe_notes(result, untested.keys(), is_brief)
-    if not is_brief:
-        sentences += describe_skipped(operations, result.requests)
+    sentences += _describe_notes(result, untested.keys())
+    sentences += describe_skipped(operations, result.requests)
     return tuple(sentences)
 
 
 def _sites_by_explanation(result: ScanResult) -> dict[str, list[CountedSite]]:
-    """Return the sites that each explanation of a gap applies to, in the order of their kinds."""
+    """Return the sites that have gaps, in the order of their kinds, by the explanation of their first gap."""
     untested: defaultdict[str, list[CountedSite]] = defaultdict(list)
-    for counted in sorted(result.sites, key=_rank_of_kind):
-        if counted.stands_for_unknown_calls:
+    for counted in sorted(result.sites_in_coverage, key=_rank_of_kind):
+        if counted.is_complete or counted.stands_for_unknown_calls:
             continue
-        for gap in counted.gaps:
-            if result.has_replayed_finding and gap.code == Gap.CANCELLED:  # A replay ends at its finding.
-                continue
+        gap = counted.gaps[0]
+        if not (result.has_replayed_finding and gap.code == Gap.CANCELLED):  # A replay ends at its finding.
             untested[explain(gap.code, gap.explanation, counted.site.request, result)].append(counted)
     return untested
-
-
-def _in_order_of_importance(untested: dict[str, list[CountedSite]]) -> list[tuple[str, list[CountedSite]]]:
-    """Sort explanations by the kind and the number of their sites, but put the most frequent first or second."""
-    explanations = sorted(untested, key=lambda text: (_rank_of_kind(untested[text][0]), -len(untested[text])))
-    most_frequent = max(untested, key=lambda text: len(untested[text]), default=None)
-    if most_frequent is not None and most_frequent != explanations[0]:
-        explanations.remove(most_frequent)
-        explanations.insert(1, most_frequent)
-    return [(explanation, untested[explanation]) for explanation in explanations]
 
 
 def _rank_of_kind(counted: CountedSite) -> int:
     return list(SiteKind).index(counted.kind)
 
 
-def _describe_notes(result: ScanResult, listed: Collection[str], is_brief: bool) -> list[str]:
+def _describe_notes(result: ScanResult, listed: Collection[str]) -> list[str]:
     """Return a sentence for each explanation of cases that is not `listed` with a site, a suspicion or the limits."""
     notes: defaultdict[str, list[Case]] = defaultdict(list)
     # A note on a write is the most likely to be damage.
@@ -370,7 +333,7 @@ def _describe_notes(result: ScanResult, listed: Collection[str], is_brief: bool)
     for case in sorted(result.not_tested, key=lambda case: case.site.request not in writing):
         if case.gap_kind in (GapKind.UNTESTED, GapKind.NOTE) and _explain(case, result) not in listed:
             notes[_explain(case, result)].append(case)
-    return [f"{_describe_sites(cases, is_brief)}: {text}." for text, cases in notes.items()]
+    return [f"{_describe_sites(cases)}: {text}." for text, cases in notes.items()]
 
 
 def describe_limits(result: ScanResult) -> Iterator[str]:
@@ -394,10 +357,9 @@ def _label_of(gap: Case | CountedSite) -> str:
     return site_label(site) + (f" ({site.call})" if site.call else "")
 
 
-def _describe_sites(gaps: Sequence[Case | CountedSite], is_brief: bool) -> str:
-    """Return a phrase such as "GET /cart at redis (SET) and 4 more"."""
-    first, *others = dict.fromkeys(without_backticks(_label_of(gap)) for gap in gaps)
-    return f"{first} and {len(others)} more" if is_brief and others else format_names([first, *others])
+def _describe_sites(gaps: Sequence[Case | CountedSite]) -> str:
+    """Return the first few of some sites, each as in "GET /cart at redis (SET)"."""
+    return format_names(list(dict.fromkeys(without_backticks(_label_of(gap)) for gap in gaps)))
 
 
 def _describe_left_out_services(result: ScanResult) -> list[str]:

@@ -10,6 +10,7 @@ from raftchaos.proxy.results.calls import WriteOperation
 from raftchaos.reports.text import count_of, format_count
 from raftchaos.scan.model.rows import NEWEST_ROWS, TableLimit
 from raftchaos.scan.results.left_behind import ChangedRecord, ChangeOrigin, LeftRecords, RowComparison, TableChange
+from raftchaos.scan.results.scan_result import ScanResult
 
 _MAX_SHOWN_IDENTIFIERS: Final = 3
 _MAX_SHOWN_TABLES: Final = 10
@@ -46,16 +47,22 @@ def describe_left_behind(
     )
 
 
-def summarize_changes(changed: Sequence[ChangedRecord], comparison: RowComparison | None) -> str:
-    """Return the sentence for the summary of a scan, or an empty string if no change was noticed."""
-    comparison = comparison or RowComparison()
-    problems = []
-    if changes := [change for change in comparison.existing_rows if change.origin is ChangeOrigin.SCAN]:
-        rows = count_of(sum(change.count for change in changes), "existing row")
-        problems.append(f"the scan changed or deleted {rows} of {_some_names([change.table for change in changes])}")
-    if operations := [change.operation for change in changed if not comparison.covers(change.table)]:
-        problems.append(f"{format_names(operations)} wrote to existing records")
-    return f"Check your data: {', and '.join(problems)}." if problems else ""
+def summarize_changes(result: ScanResult) -> str | None:
+    """Return one short sentence about what a scan has done to the data, or None if no change was noticed."""
+    comparison = result.row_comparison or RowComparison()
+    clauses = []
+    changes = [change for change in comparison.existing_rows if change.origin is ChangeOrigin.SCAN]
+    if changes:
+        clauses.append(f"changed or deleted {count_of(sum(change.count for change in changes), 'existing row')}")
+    if any(not comparison.covers(change.table) for change in result.changed_records):
+        clauses = ["changed or deleted existing records"]  # Their number is not known.
+    left_count = sum(change.count for change in comparison.new_rows if change.origin is ChangeOrigin.SCAN)
+    left_count += sum(records.count for records in result.left_records)
+    if left_count:
+        clauses.append(f"left {count_of(left_count, 'new one' if clauses else 'new record')}")
+    elif result.left_records or result.has_unfinished_flow:
+        clauses.append("may have left data")
+    return f"The scan {' and '.join(clauses)}." if clauses else None
 
 
 # ---- From the rows
@@ -76,7 +83,7 @@ def _describe_tables(changes: Sequence[TableChange], rest_label: str) -> Iterato
 def _describe_table(change: TableChange) -> str:
     keys = _some_identifiers([row.key for row in change.rows if row.key is not None], change.count)
     if change.operation is WriteOperation.INSERT:
-        return f"{change.table}: {count_of(change.count, 'new row')}{keys}."
+        return f"{change.table}: {count_of(change.count, 'new row')}{keys}.{_ORIGINS[change.origin]}"
     if change.operation is WriteOperation.UPDATE:
         action = f"changed in {_some_names(change.columns)}"
     else:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.common.text import format_names
 from raftchaos.common.verdict import Verdict
 from raftchaos.reports.text import as_sentence, count_of
 from raftchaos.scan.model.cases import Gap
@@ -13,7 +11,7 @@ from raftchaos.scan.results.report import ReasonKind, ReasonStatus, ReportedReas
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
 from raftchaos.scan.wording.coverage import explain, explain_gap
-from raftchaos.scan.wording.sentences import join_with_and, paragraph, without_backticks
+from raftchaos.scan.wording.sentences import join_with_and, without_backticks
 
 _DEMANDS: Final = {
     Requirement.EVERY_COMMIT_POINT: "every commit point",
@@ -65,16 +63,22 @@ def report_reasons(decision: Decision, result: ScanResult) -> tuple[ReportedReas
     return tuple(reported)
 
 
-def describe_decision(decision: Decision, min_coverage: int, *, is_replay: bool) -> str:
-    """Return sentences that count the accepted reasons, and say what an inconclusive scan lacks for a pass."""
-    accepted = _count_reasons([reason for reason in decision.reasons if reason.status is ReasonStatus.ACCEPTED])
-    sentences = [f"You have accepted {accepted}." if accepted else ""]
-    obstacles = decision.obstacles
-    if suspicions := [reason for reason in obstacles if reason.requirement is Requirement.NO_SUSPICION]:
-        subjects = list(dict.fromkeys(map(_label_of, suspicions)))
-        sentences.append(f"Suspicious: {format_names(subjects)}.")
+def count_accepted_reasons(decision: Decision) -> str:
+    """Return a phrase such as "1 suspicion and 2 gaps", or an empty string if the user has accepted none."""
+    accepted = [reason for reason in decision.reasons if reason.status is ReasonStatus.ACCEPTED]
+    phrases = []
+    for kind, noun in ((ReasonKind.SUSPICIOUS, "suspicion"), (ReasonKind.UNTESTED, "gap")):
+        if names := {reason.name for reason in accepted if reason.kind is kind}:
+            phrases.append(count_of(len(names), noun))
+    return " and ".join(phrases)
+
+
+def describe_demands(decision: Decision, min_coverage: int, *, is_replay: bool) -> list[str]:
+    """Return sentences that say what an inconclusive scan lacks for a pass. Any other scan gets none."""
     if decision.verdict is not Verdict.INCONCLUSIVE:
-        return paragraph(*sentences)
+        return []
+    obstacles = decision.obstacles
+    sentences = []
     missed = {reason.requirement for reason in obstacles}
     if demands := [text for requirement, text in _DEMANDS.items() if requirement in missed]:
         sentences.append(f"A pass needs {join_with_and(demands)}.")
@@ -83,25 +87,14 @@ def describe_decision(decision: Decision, min_coverage: int, *, is_replay: bool)
             f"A pass needs {min_coverage}\N{NO-BREAK SPACE}% of the {_SHARES[requirement]}. Follow the advice for "
             f"those that were not tested, or accept less with --min-coverage={percent}."
         )
-    if any(reason.code == Gap.NOTHING_DECIDED and reason.name is not None for reason in obstacles):
-        sentences.append("No check could decide its trials.")
     # A replay does not read the accepted-findings file.
     if obstacles and not is_replay and all(reason.name is not None for reason in obstacles):
         if any(reason.replay is not None for reason in obstacles):
             sentences.append("An unconfirmed weakness may be real, so read its description and replay it first.")
-        sentences.append(f"To pass in spite of {_count_reasons(obstacles)}, add --accepted FILE --update-accepted.")
-    return paragraph(*sentences)
+        sentences.append("To pass in spite of all this, add --accepted FILE --update-accepted.")
+    return sentences
 
 
 def _label_of(reason: Reason) -> str:
     """Return what a reason is about. The subject of a weakness is its fingerprint, which is not meant for reading."""
     return reason.subject if reason.title is None else f'"{reason.title}"'
-
-
-def _count_reasons(reasons: Sequence[Reason]) -> str:
-    """Return a phrase such as "1 suspicion and 2 gaps", or an empty string if there is no reason."""
-    phrases = []
-    for kind, noun in ((ReasonKind.SUSPICIOUS, "suspicion"), (ReasonKind.UNTESTED, "gap")):
-        if names := {reason.name for reason in reasons if reason.kind is kind}:
-            phrases.append(count_of(len(names), noun))
-    return " and ".join(phrases)

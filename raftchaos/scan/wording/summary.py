@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping, Sequence
 from typing import Final
 
 import msgspec
 
-from raftchaos.capture.untouched import OVERRIDABLE_REASONS
 from raftchaos.common.text import format_names
-from raftchaos.common.verdict import Verdict
 from raftchaos.proxy.results.calls import CallProtocol
-from raftchaos.reports.text import as_sentence, count_of, format_count, format_duration
+from raftchaos.reports.text import count_of, format_count
 from raftchaos.scan.model.accepted_entries import AcceptedEntry, accepting_entry
 from raftchaos.scan.model.cases import Gap, GapKind, kind_of_gap
 from raftchaos.scan.model.harms import Severity
@@ -28,32 +25,28 @@ from raftchaos.scan.results.scan_result import (
     ScanResult,
     severity_rank,
 )
-from raftchaos.scan.results.sites import SiteKind
 from raftchaos.scan.results.verdict import Decision, Policy, decide
 from raftchaos.scan.wording.accepted import has_run_trial, unseen_entries, updated_entries
 from raftchaos.scan.wording.coverage import (
     call_rows,
     check_outcomes,
-    coverage_facts,
     dependency_matrix,
     describe_coverage,
     describe_destinations,
     describe_gaps,
     describe_limits,
-    describe_partial_coverage,
     describe_uncounted_dependencies,
     explain_gap,
 )
 from raftchaos.scan.wording.databases import summarize_databases
-from raftchaos.scan.wording.left_behind import describe_left_behind, summarize_changes
-from raftchaos.scan.wording.reasons import describe_decision, report_reasons
+from raftchaos.scan.wording.ending import advise_on_time, describe_ending, summarize
+from raftchaos.scan.wording.left_behind import describe_left_behind
+from raftchaos.scan.wording.reasons import describe_demands, report_reasons
 from raftchaos.scan.wording.sentences import UNFINISHED_FLOW, describe_damage, format_times, paragraph, request_label
 from raftchaos.scan.wording.workers import trial_table
 
 _MAX_LISTED_RESTART_REASONS: Final = 2
 """The progress and the JSON report have all of them."""
-_TIME_MARGIN: Final = 1.2
-"""The factor by which the advised `--max-duration` exceeds the estimate, since trials may call for further ones."""
 
 
 def build_scan_report(
@@ -81,22 +74,17 @@ def build_scan_report(
     unseen = unseen_entries(result, accepted) if result.shard is None else []
     absent = [entry for entry in unseen if has_run_trial(result, entry)]
     decision = decide(result, Policy(accepted, fail_on, min_coverage))
-    has_threshold = policy.tolerates(Severity.LOW) and not result.is_replay
-    summary = paragraph(
-        _summary(result, findings, decision),
-        _describe_restarts(result.restarts),
-        summarize_changes(result.changed_records, result.row_comparison),
-        describe_decision(decision, min_coverage, is_replay=result.is_replay),
-        UNFINISHED_FLOW if result.has_unfinished_flow else "",
-        f"Findings below the severity {fail_on} do not fail this scan." if has_threshold else "",
-    )
+    reasons = report_reasons(decision, result)
+    ending = describe_ending(result, decision, findings, reasons)
     return ScanReport(
         format_version=FORMAT_VERSION,
         verdict=decision.verdict,
-        summary=summary,
+        summary=summarize(ending),
+        ending=ending,
+        notes=_notes(result, decision, policy),
         findings=tuple(findings),
         former_findings=_former_findings(result, numbers),
-        reasons=report_reasons(decision, result),
+        reasons=reasons,
         matrix=dependency_matrix(ScanResult() if result.is_replay else result),
         trials=trial_table(result),
         not_tested=(*describe_gaps(result), *describe_limits(result)),
@@ -197,56 +185,37 @@ def _facts(result: ScanResult) -> tuple[tuple[str, str], ...]:
         size,
         ("Dependencies", format_count(len(result.dependencies))),
         ("Trials", format_count(result.trials)),
-        *coverage_facts(() if result.is_replay else result.coverage.values()),
     )
 
 
-def _summary(result: ScanResult, findings: Sequence[ReportedFinding], decision: Decision) -> str:
-    if result.is_replay and result.is_complete and (findings or not decision.obstacles):
-        if findings and not result.has_replayed_finding:
-            return "The finding did not occur, but its trial shows a different one."
-        if findings:
-            return "The finding still occurs."
-        return "The finding no longer occurs in its trial. A fix can bring a new weakness, so finish with a full scan."
-    sentences = [
-        as_sentence(f"{_count_findings(findings)} in {format_duration(result.duration_seconds)}"),
-        _describe_what_was_tested(result, decision),
-        _describe_operations(result.operations),
-        _describe_missing_time(result, decision),
-    ]
-    if result.stopped_by is not None and result.stopped_by is not Gap.OUT_OF_TIME:
-        sentences.append(f"The scan is incomplete, because {explain_gap(result.stopped_by).replace('`', '')}.")
-    elif result.stopped_by is None:
+def _notes(result: ScanResult, decision: Decision, policy: Policy) -> tuple[str, ...]:
+    """Return what there is to say about a scan as a whole, apart from its ending."""
+    sentences = []
+    if not result.is_replay:
+        sentences += describe_coverage(result.coverage.values())
+        sentences += [describe_uncounted_dependencies(result), _describe_operations(result.operations)]
+    lacks_time = any(case.reason == Gap.OUT_OF_TIME for case in result.cases)
+    if lacks_time or any(reason.code == Gap.OUT_OF_TIME for reason in decision.obstacles):
+        sentences.append(f"The scan ran out of time. To test more, {advise_on_time(result)}.")
+    if result.stopped_by is None:
         sentences.append(_describe_missed_dependencies(result))
-    if spared := [entry.address for entry in result.untouched_destinations if entry.reason in OVERRIDABLE_REASONS]:
-        sentences.append(f"This does not cover {format_names(spared)}.")
-    sentences.append(summarize_databases(result.databases))
-    sentences.append(_describe_unseen_writes(result))
-    if result.shard is not None:
-        shard = f"shard {result.shard.number} of {result.shard.total}"
-        sentences.append(f"This covers only {shard}. Combine the JSON reports of all with raftchaos merge.")
+    elif result.stopped_by is not Gap.OUT_OF_TIME:
+        sentences.append(f"The scan is incomplete, because {explain_gap(result.stopped_by).replace('`', '')}.")
     if result.missing_shards:
         missing = format_names([f"shard {number}" for number in result.missing_shards])
         sentences.append(f"The scan is incomplete, because it lacks the report of {missing}.")
+    sentences += [summarize_databases(result.databases), _describe_unseen_writes(result)]
     if result.selected_trials:
         sentences.append(f"This covers only the trials {format_names(result.selected_trials)}.")
     if result.skipped_checks:
         sentences.append(f"Checks left out: {format_names(result.skipped_checks)}.")
-    return paragraph(*sentences)
-
-
-def _describe_what_was_tested(result: ScanResult, decision: Decision) -> str:
-    counts = result.coverage
-    if not counts:
-        return "No check had anything to test." if result.stopped_by is None else "Nothing was tested."
-    events = counts.get(SiteKind.EVENT)
-    if len(counts) > 1 and events is not None and events.complete == events.total:
-        del counts[SiteKind.EVENT]  # The few starts and stops of a service are worth a mention only if one is missing.
-    return paragraph(
-        describe_coverage(counts.values(), result.trials),
-        describe_partial_coverage(counts.values(), is_inconclusive=decision.verdict is Verdict.INCONCLUSIVE),
-        describe_uncounted_dependencies(result),
-    )
+    sentences.append(_describe_restarts(result.restarts))
+    if result.has_unfinished_flow:
+        sentences.append(UNFINISHED_FLOW)
+    sentences += describe_demands(decision, policy.min_coverage, is_replay=result.is_replay)
+    if policy.tolerates(Severity.LOW) and not result.is_replay:
+        sentences.append(f"Findings below the severity {policy.fail_on} do not fail this scan.")
+    return tuple(filter(None, sentences))
 
 
 def _describe_unseen_writes(result: ScanResult) -> str:
@@ -273,21 +242,8 @@ def _describe_operations(operations: Sequence[DocumentedOperation]) -> str:
         return ""
     left_out = [operation.gap for operation in operations if operation.gap is not None]
     unwanted_count = sum(kind_of_gap(gap) is GapKind.OUT_OF_SCOPE for gap in left_out)
-    wanted = count_of(len(operations) - unwanted_count, "operation")
-    further = f"; your options leave out {format_count(unwanted_count)} more" if unwanted_count else ""
-    return f"Scanned {format_count(len(operations) - len(left_out))} of {wanted}{further}."
-
-
-def _describe_missing_time(result: ScanResult, decision: Decision) -> str:
-    """Return how much time a complete scan needs, or an empty string if no case has lacked it."""
-    lacks_time = any(case.reason == Gap.OUT_OF_TIME for case in result.cases)
-    if not lacks_time and not any(reason.code == Gap.OUT_OF_TIME for reason in decision.obstacles):
-        return ""
-    if not result.missing_seconds:
-        return "The scan ran out of time. To test more, raise --max-duration."
-    minutes = math.ceil(_TIME_MARGIN * (result.duration_seconds + result.missing_seconds) / 60)
-    # Another scan starts from the beginning, so the time that this one lacks would be of no use to the reader.
-    return f"The scan ran out of time. To test everything, scan again with --max-duration={minutes}m."
+    scanned = f"Scanned {format_count(len(operations) - len(left_out))} of {count_of(len(operations), 'operation')}"
+    return f"{scanned}; your options leave out {format_count(unwanted_count)}." if unwanted_count else f"{scanned}."
 
 
 def _describe_restarts(restarts: Sequence[NeededRestart]) -> str:
@@ -300,15 +256,3 @@ def _describe_restarts(restarts: Sequence[NeededRestart]) -> str:
     further = f", and for {count_of(further_count, 'other reason')}" if further_count > 0 else ""
     listed = ", and because ".join(reasons[:_MAX_LISTED_RESTART_REASONS])
     return f"The scan had to restart the service {times}, because {listed}{further}."
-
-
-def _count_findings(findings: Sequence[ReportedFinding]) -> str:
-    """Return a phrase such as "2 new findings (1 high, 1 low), 3 accepted"."""
-    severities = [finding.severity for finding in findings if finding.accepted is None]
-    accepted_count = len(findings) - len(severities)
-    noun = "new finding" if accepted_count else "finding"
-    text = f"no {noun}s"
-    if severities:
-        counts = (f"{severities.count(severity)} {severity}" for severity in Severity if severity in severities)
-        text = f"{count_of(len(severities), noun)} ({', '.join(counts)})"
-    return f"{text}, {accepted_count} accepted" if accepted_count else text

@@ -98,7 +98,7 @@ def test_a_race_is_found_replayed_accepted_and_repaired(project: Project) -> Non
     assert line[0] in project.scan(f"--accepted chaos/accepted.yaml --update-accepted {weak}", code=0)
     (entry,) = yaml.safe_load(project.read("chaos/accepted.yaml"))["accepted"]
     assert entry["fingerprint"] == finding["fingerprint"]
-    assert "did not occur" not in project.scan(f"--accepted chaos/accepted.yaml {weak}", code=0)
+    assert "did not occur" not in project.scan(f"--verbose --accepted chaos/accepted.yaml {weak}", code=0)
 
     project.scan(f"{weak} repaired", code=0)
 
@@ -109,7 +109,7 @@ def test_the_trace_decides_in_each_run_what_is_deleted_and_the_reports_list_the_
     shutil.copy(archive_service.__file__, project.folder)
     service = project.service.replace("club_service", "archive_service")
     options = f"{project.openapi} --allow-writes --check swallowed_error --check race_condition --no-locations"
-    options += " --no-rows"
+    options += " --no-rows --verbose"
     reports = " ".join(f"--report {name}" for name in REPORTS)
     output = project.scan(f"{options} {reports} -- {service}", code=1)
 
@@ -188,7 +188,8 @@ def test_the_rows_show_what_a_trigger_has_changed_and_prevent_a_cascade(archive:
         "members": ("update", "bookkeeping", [{"key": None, "columns": ["last_seen"]}]),
     }
     assert not result["leftRecords"], "the notes are gone, although no request has deleted them"
-    for text in (output, *map(archive.read, REPORTS)):
+    assert "planted" not in output.lower()
+    for text in map(archive.read, REPORTS):
         assert "labels: 2 existing rows" in text
         assert "Not compared because of their size: measurements" in text
         assert "planted" not in text.lower()
@@ -198,7 +199,7 @@ def test_the_rows_show_what_a_trigger_has_changed_and_prevent_a_cascade(archive:
 def test_an_interrupted_scan_lists_the_changed_rows_and_says_what_it_has_missed(archive: Project) -> None:
     """Without a read, the service first connects to its database in a creation."""
     with live_scan() as command:
-        archive.start(f"{shlex.join(command)} {archive.openapi} {BOXES_AND_NOTES} -- {archive.service}")
+        archive.start(f"{shlex.join(command)} {archive.openapi} {BOXES_AND_NOTES} --verbose -- {archive.service}")
         log = archive.folder / "0.log"
         wait_until(lambda: "Round 1" in log.read_text(), 120, "the trials have begun")
         ((_, scan),) = archive.endless

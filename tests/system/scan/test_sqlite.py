@@ -166,8 +166,8 @@ def test_a_large_table_gives_a_note_and_does_not_prevent_a_pass(project: Project
     """
     result = project.scan(python(), ["immediate"], *RACES, script=script)
 
-    summary = build_scan_report(result).summary
-    assert "rows of events. In counters.db, this does not cover races and retries" in summary
+    notes = " ".join(build_scan_report(result).notes)
+    assert "rows of events. In counters.db, this does not cover races and retries" in notes
     assert not decide(result, Policy()).obstacles
 
 

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import stat
 import sys
+import tempfile
 import threading
 import time
+from pathlib import Path
 
 import click
 import pytest
 from msgspec.structs import replace
 
 from raftchaos.cli.commands.scan import command
+from raftchaos.cli.scan_files import keep_details
 from raftchaos.cli.views.markup import render_markup
 from raftchaos.cli.views.scan import scan_parts
 from raftchaos.cli.views.scan_findings import FindingsView
@@ -237,8 +241,8 @@ def test_the_first_wait_for_a_rate_limit_gets_a_line(capsys: Capture) -> None:
 
 
 def test_the_report_says_that_a_flow_has_not_cleaned_up() -> None:
-    assert "left data behind" not in build_scan_report(RESULT).summary
-    assert "left data behind" in build_scan_report(replace(RESULT, has_unfinished_flow=True)).summary
+    assert "left data" not in build_scan_report(RESULT).summary
+    assert "left data" in build_scan_report(replace(RESULT, has_unfinished_flow=True)).summary
 
 
 @pytest.mark.parametrize("report_format", ["json", "markdown", "html", "junit", "sarif"])
@@ -246,7 +250,7 @@ def test_every_report_lists_what_was_left_behind(report_format: str) -> None:
     orders = LeftRecords(operation="POST /orders", count=4, possible_count=2, identifiers=("7", "8", "9", "10"))
     change = ChangedRecord(operation="POST /rates", table="rates")
     report = build_scan_report(replace(RESULT, left_records=(orders,), changed_records=(change,)))
-    assert "POST /rates wrote to existing records" in report.summary
+    assert report.ending.changes == "The scan changed or deleted existing records and left 4 new ones."
     text = render_scan_report(report, form=report_format)
     assert "POST /rates wrote to a row of the table rates" in text
     assert "POST /orders: 4 records (IDs 7, 8, 9, " in text
@@ -266,22 +270,26 @@ def test_a_log_gets_the_status_after_a_silence_without_any_event(capsys: Capture
     assert set(threading.enumerate()) <= set(threads)
 
 
-def test_the_terminal_shows_the_first_gaps_and_the_limits() -> None:
-    reasons = [Gap.ENCRYPTED, Gap.ONE_AT_A_TIME, Gap.CALL_NOT_HIT, Gap.NOT_CONCURRENT]
-    result = replace(RESULT, cases=tuple(untested(reason, "timeout", TIMEOUT.site) for reason in reasons))
-    assert "--verbose and --report have 1 more reason)" in ending(result)
-    assert "Limits" in ending(result)
-    assert "not made again" not in ending(result)
-    assert "not made again" in ending(result, FindingsView(verbose=True))
-    assert "not made again" in ending(replace(result, findings=()))  # This scan is inconclusive.
-
-
-def test_a_wide_api_does_not_fill_the_screen() -> None:
+def test_only_a_verbose_scan_prints_its_gaps_and_its_matrix() -> None:
     requests = tuple(replace(RESULT.requests[0], name=f"GET /{number}") for number in range(200))
-    result = replace(RESULT, findings=(), requests=requests)
-    assert "192 more requests" in ending(result)
-    assert ending(result).count("\n") < 24
-    assert "GET /199" in ending(result, FindingsView(verbose=True))
+    result = replace(RESULT, requests=requests, cases=(untested(Gap.CALL_NOT_HIT, "timeout", TIMEOUT.site),))
+    for text in ("GET /199", "not made again"):
+        assert text not in ending(result)
+        assert text in ending(result, FindingsView(verbose=True))
+
+
+def test_the_details_are_kept_in_a_private_file_unless_the_user_has_asked_for_a_readable_report(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr(tempfile, "tempdir", None)
+    report = build_scan_report(RESULT)
+    assert keep_details(report, [Path("scan.xml"), Path("scan.html")]) == "scan.html"
+    details = keep_details(report, [Path("scan.xml")])
+    (file,) = tmp_path.iterdir()
+    assert details == f"$TMPDIR/{file.name}"
+    assert "Not fully tested" in file.read_text()
+    assert stat.S_IMODE(file.stat().st_mode) == 0o600
 
 
 def test_each_option_of_the_scan_itself_is_in_a_group() -> None:

@@ -60,10 +60,20 @@ def _creations(run: Run) -> list[Exchange]:
             exchange.has_inserted is False
             or (exchange.is_refused and not exchange.has_inserted)
             or (has_failed and exchange.rows.has_added_nothing)
+            or _shows_no_record(exchange)
         )
         if not (has_stored_nothing or exchange.returns_existing_record):
             creations.setdefault((exchange.step, exchange.identifier or exchange), exchange)
     return list(creations.values())
+
+
+def _shows_no_record(exchange: Exchange) -> bool:
+    """Return whether a POST has succeeded without any sign of a record, as one that only sends a message does."""
+    if not exchange.is_accepted or exchange.status in (HTTPStatus.CREATED, HTTPStatus.ACCEPTED):
+        return False
+    rows = exchange.rows
+    has_written = bool(rows.inserted or rows.undecided_tables or rows.has_unreadable_write)
+    return not has_written and exchange.identifier is None and not exchange.step.captures
 
 
 def _fate_of(creation: Exchange, run: Run, fates_by_step: dict[Step, set[_Fate]]) -> _Fate:

@@ -192,7 +192,7 @@ async def test_a_service_with_one_thread_is_not_tested_for_races(shop: Simulated
 
     assert not shop.damaged_names("join")
     assert not result.tested
-    assert result.coverage[SiteKind.COMMIT_POINT].tested == 0
+    assert result.coverage[SiteKind.COMMIT_POINT].untested == result.coverage[SiteKind.COMMIT_POINT].total
     assert {case.reason for case in result.not_tested} == {Gap.ONE_AT_A_TIME}
     assert {(counted.kind, counted.reason) for counted in result.sites} == {(SiteKind.COMMIT_POINT, Gap.ONE_AT_A_TIME)}
 

@@ -198,7 +198,8 @@ async def test_a_restart_is_reported_even_if_its_check_is_skipped(service: BusyS
     service.weakness = "a failed request stops the worker"
     result = await service.scan("retry_storm", skip=["recovery"])
     assert not result.findings
-    assert "the work that follows POST /orders (POST /items/receipts at a) did not" in build_scan_report(result).summary
+    notes = " ".join(build_scan_report(result).notes)
+    assert "the work that follows POST /orders (POST /items/receipts at a) did not" in notes
 
 
 async def test_the_reproduction_of_another_weakness_does_not_hide_stopped_work(service: BusyService) -> None:

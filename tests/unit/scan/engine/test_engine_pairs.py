@@ -137,8 +137,8 @@ async def test_pairs_follow_the_first_races_and_a_scan_that_ends_among_them_does
     result = await shop.scan("open_ticket approve pay_fee", ["race_condition"], on_trial=ends_at_first_pair)
 
     commit_points, pairs = (result.coverage[kind] for kind in (SiteKind.COMMIT_POINT, SiteKind.PAIR))
-    assert commit_points.tested == commit_points.total
-    assert pairs.tested == 0 < pairs.total
+    assert commit_points.untested == 0
+    assert pairs.untested == pairs.total > 0
     assert obstacles(result)
 
 

@@ -46,7 +46,8 @@ async def test_the_first_round_reaches_each_writing_step_each_pair_and_the_depen
     held_in_pairs = Counter((trial.pair, trial.request) for trial in trials if trial.pair and trial.faults)
     assert set(held_in_pairs.values()) == {1}
     assert {request for _, request in held_in_pairs} >= {"POST /approve", "POST /pay_fee"}
-    assert result.coverage[SiteKind.DEPENDENCY].tested == 1
+    dependency_count = result.coverage[SiteKind.DEPENDENCY]
+    assert dependency_count.complete + dependency_count.partial == 1
     assert result.coverage[SiteKind.COMMIT_POINT].complete == 0
     assert obstacles(result)
 

@@ -102,7 +102,9 @@ async def test_a_writing_step_that_is_left_out_is_an_untested_commit_point(
 
     report = build_scan_report(result, min_coverage=0)
     assert report.verdict is verdict
-    assert report.not_tested[0].startswith("1 commit point, namely POST /export") is (verdict is Verdict.INCONCLUSIVE)
+    assert report.not_tested[0].startswith("1 commit point not tested, namely POST /export") is (
+        verdict is Verdict.INCONCLUSIVE
+    )
 
 
 async def test_a_scan_that_runs_out_of_time_in_the_first_phase_never_passes(shop: SimulatedShop) -> None:
@@ -117,7 +119,7 @@ async def test_a_scan_that_runs_out_of_time_in_the_first_phase_never_passes(shop
     report = build_scan_report(result, min_coverage=0)
     assert report.verdict is Verdict.INCONCLUSIVE
     assert "--max-duration=" in report.summary
-    assert result.coverage[SiteKind.COMMIT_POINT].complete == 0 < result.coverage[SiteKind.COMMIT_POINT].tested
+    assert result.coverage[SiteKind.COMMIT_POINT].complete == 0 < result.coverage[SiteKind.COMMIT_POINT].partial
 
 
 async def test_a_weakness_at_a_call_that_does_not_show_again_prevents_a_pass(dependencies: Dependencies) -> None:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from raftchaos.capture.untouched import UntouchedDestination, UntouchedReason
 from raftchaos.cli.views.markup import render_markup
 from raftchaos.cli.views.scan import scan_parts
+from raftchaos.cli.views.scan_findings import FindingsView
 from raftchaos.cli.views.scan_text import TEXT_WIDTH
 from raftchaos.common.verdict import Verdict
 from raftchaos.scan.checks.background import TOO_RARE
@@ -43,7 +44,7 @@ HOSTILE = "<script>x</script>[red]|`\x1b[2J\n# y"
 
 
 def terminal_lines(report: ScanReport) -> list[str]:
-    return [render_markup(str(part), color=False) for part in scan_parts(report)]
+    return [render_markup(str(part), color=False) for part in scan_parts(report, FindingsView(verbose=True))]
 
 
 def junit_results(report: ScanReport) -> dict[str, str]:
@@ -72,7 +73,7 @@ def test_each_operation_that_is_left_out_is_listed_unless_the_user_has_excluded_
     report = build_scan_report(replace(RESULT, cases=(), operations=operations))
     (line,) = report.not_tested
     assert line.startswith("GET /a, GET /b, each because")
-    assert "Scanned 1 of 3 operations; your options leave out 1 more." in report.summary
+    assert "Scanned 1 of 4 operations; your options leave out 1." in report.notes
 
 
 @pytest.mark.parametrize("reason", [reason for reason in Gap if kind_of_gap(reason) is not GapKind.SUSPICIOUS])
@@ -80,7 +81,7 @@ def test_every_reason_for_not_reaching_something_is_worded(reason: Gap) -> None:
     result = replace(RESULT, cases=tuple(untested(reason, "timeout", Site(name)) for name in ("GET /a", "GET /b")))
     report = build_scan_report(result)
     assert all(outcome.explanation for outcome in report.checks)
-    assert len(report.not_tested) == 1
+    assert len(report.not_tested) == 1 + len(result.missed_dependencies)
     has_own_line = kind_of_gap(reason) is not GapKind.OUT_OF_SCOPE
     assert ("GET /a, GET /b" in "".join(report.not_tested)) is has_own_line
 
@@ -156,8 +157,8 @@ def test_the_title_names_what_was_scanned(form: str) -> None:
 def test_a_page_without_findings_begins_with_the_coverage_and_folds_a_long_list() -> None:
     gaps = tuple(f"Gap {number}." for number in range(100))
     page = render_scan_report(replace(build_scan_report(result_with(REQUIRED)), not_tested=gaps), form="html")
-    assert "Commit points tested" in page.split("<section")[1]
-    visible, _, folded = page.partition("<details>")
+    assert "6 commit points: 6 tested fully." in page.split("<section")[2]
+    visible, _, folded = page.partition("Not fully tested")[2].partition("<details>")
     assert (visible.count("<li>"), folded.count("<li>")) == (8, 92)
 
 
@@ -169,7 +170,8 @@ def test_an_unconfirmed_weakness_is_named_by_its_title_and_is_to_be_replayed_bef
     for text in (report.summary, reason.text):
         assert '"No timeout for db"' in text
         assert "timeout:db" not in text
-    assert report.summary.index("replay it first") < report.summary.index("--update-accepted")
+    assert f"--replay={suspicion.replay}" in report.summary
+    assert "--update-accepted" not in report.summary
 
 
 def test_the_advice_on_background_calls_allows_for_those_of_a_job_queue() -> None:
@@ -317,34 +319,28 @@ ONE_OF_THREE = result_with(REQUIRED, sites(SiteKind.CALL, 1, 2))
 def test_every_format_counts_the_sites() -> None:
     result = result_with(REQUIRED, sites(SiteKind.CALL, 144), sites(SiteKind.EVENT, 4), trials=400)
     report = with_result(build_scan_report(result), result)
-    sentence = "Tested 6 of 6 commit points, 3 of 3 dependencies and 144 of 144 calls in 400 trials."
-    assert sentence in " ".join(terminal_lines(report))
-    for form in ("html", "markdown", "junit", "json", "sarif"):
-        assert sentence in render_scan_report(report, form=form)
-    assert json.loads(render_scan_report(report, form="json"))["coverage"][0] == {
-        "kind": "commit_point",
-        "tested": 6,
-        "complete": 6,
-        "total": 6,
-    }
+    texts = [render_scan_report(report, form=form) for form in ("html", "markdown", "junit", "json", "sarif")]
+    for text in (" ".join(terminal_lines(report)), *texts):
+        assert "Tested 157 of 157 fault sites" in text
+        assert "144 calls: 144 tested fully." in text
 
 
-def test_sites_that_lack_some_trials_count_as_tested_but_not_toward_a_pass() -> None:
+def test_sites_that_lack_some_trials_are_tested_in_part_and_do_not_count_toward_a_pass() -> None:
     begun = [replace(counted, is_partly_tested=True) for counted in sites(SiteKind.PAIR, 0, 25, Gap.OUT_OF_TIME)]
     result = result_with(begun, sites(SiteKind.PAIR, 2, 1, Gap.OUT_OF_TIME), trials=90, stopped_by=Gap.OUT_OF_TIME)
     report = with_result(build_scan_report(result), result)
     assert report.verdict is Verdict.INCONCLUSIVE
-    assert "Tested 27 of 28 pairs in 90 trials. Of these, 25 pairs were tested only in part, which" in report.summary
-    assert report.not_tested[0].startswith("26 pairs (25 tested in part), namely")
-    assert "27 of 28, 2 completely" in render_scan_report(report, form="html")
+    assert "Tested 2 of 28 fault sites fully and 25 in part" in report.summary
+    assert report.not_tested[0].startswith("25 pairs tested in part and 1 pair not tested, namely")
+    assert "28 pairs: 2 tested fully, 25 in part and 1 not at all." in render_scan_report(report, form="html")
     (count,) = json.loads(render_scan_report(report, form="json"))["coverage"]
-    assert count == {"kind": "pair", "tested": 27, "complete": 2, "total": 28}
+    assert count == {"kind": "pair", "complete": 2, "partial": 25, "untested": 1, "total": 28}
 
 
-def test_the_summary_accounts_for_a_dependency_that_the_coverage_does_not_count() -> None:
+def test_a_note_accounts_for_a_dependency_that_the_coverage_does_not_count() -> None:
     dependencies = (Dependency("db", "postgres"), Dependency("broker", "redis"))
-    summary = build_scan_report(result_with(sites(SiteKind.DEPENDENCY, 1), dependencies=dependencies)).summary
-    assert "1 of 1 dependency. The count leaves out broker, which no request is known to call." in summary
+    notes = build_scan_report(result_with(sites(SiteKind.DEPENDENCY, 1), dependencies=dependencies)).notes
+    assert "The count leaves out broker, which no request is known to call." in notes
 
 
 @pytest.mark.parametrize(
@@ -375,7 +371,7 @@ def test_a_pass_needs_half_of_the_calls(result: ScanResult, options: dict[str, A
 def test_no_option_excuses_a_commit_point_a_dependency_or_a_pair(kind: SiteKind) -> None:
     report = build_scan_report(result_with(sites(kind, 99, 1), sites(SiteKind.CALL, 9)), min_coverage=0)
     assert report.verdict is Verdict.INCONCLUSIVE
-    assert f"A pass needs every {kind.replace('_', ' ')}." in report.summary
+    assert f"A pass needs every {kind.replace('_', ' ')}." in report.notes
 
 
 @pytest.mark.parametrize(
@@ -393,14 +389,14 @@ def test_an_unconfirmed_weakness_prevents_a_pass_if_it_would_fail_the_scan(
     result = result_with(REQUIRED, sites(SiteKind.CALL, 9), suspicions=(flaky("timeout:db"),))
     report = build_scan_report(result, **options)
     assert report.verdict is verdict
-    assert ("timeout:db" in report.summary) is (verdict is Verdict.INCONCLUSIVE)
+    assert ("--replay=timeout-" in report.summary) is (verdict is Verdict.INCONCLUSIVE)
     assert not report.untested_findings
 
 
 def test_a_request_with_unknown_calls_counts_only_if_the_checks_need_calls() -> None:
     unknown = [CountedSite(SiteKind.CALL, Site(f"GET /{name}"), (SiteGap(Gap.CANNOT_BUILD),)) for name in "ab"]
     assert build_scan_report(result_with(REQUIRED, unknown)).verdict is Verdict.PASSED
-    assert "1 of 3 calls" in build_scan_report(result_with(REQUIRED, sites(SiteKind.CALL, 1), unknown)).summary
+    assert result_with(REQUIRED, sites(SiteKind.CALL, 1), unknown).coverage[SiteKind.CALL].untested == 2
 
 
 @pytest.mark.parametrize(
@@ -417,7 +413,7 @@ def test_only_calls_may_lack_time(kind: SiteKind, changes: dict[str, Any], verdi
     result = result_with(REQUIRED, sites(kind, 9, 1, Gap.OUT_OF_TIME), stopped_by=Gap.OUT_OF_TIME, **changes)
     report = build_scan_report(replace(result, duration_seconds=600, missing_seconds=290))
     assert report.verdict is verdict
-    assert "The scan ran out of time. To test everything, scan again with --max-duration=18m." in report.summary
+    assert "scan again with --max-duration=18m." in report.summary
 
 
 @pytest.mark.parametrize(("stopped_by", "text"), [(None, "No check had"), (Gap.OUT_OF_TIME, "Nothing was tested")])
@@ -427,8 +423,8 @@ def test_the_summary_says_why_nothing_was_tested(stopped_by: Gap | None, text: s
 
 def test_a_dependency_without_a_trial_is_not_said_to_have_refused_faults() -> None:
     refused = Case("timeout", Site(dependency="mysql"), CaseStatus.NOT_TESTED, reason=Gap.FAULT_REFUSED)
-    summary = build_scan_report(ScanResult(cases=(refused,), undisturbed_dependencies=("redis",))).summary
-    assert "No fault has affected a call to redis. Faults could not be injected into mysql." in summary
+    notes = build_scan_report(ScanResult(cases=(refused,), undisturbed_dependencies=("redis",))).notes
+    assert "No fault has affected a call to redis. Faults could not be injected into mysql." in notes
 
 
 def test_time_is_not_blamed_if_every_case_has_had_it() -> None:
@@ -437,32 +433,11 @@ def test_time_is_not_blamed_if_every_case_has_had_it() -> None:
     assert "time" not in report.summary
 
 
-def test_rare_gaps_of_commit_points_do_not_hide_that_most_calls_have_lacked_time() -> None:
-    result = result_with(
-        sites(SiteKind.COMMIT_POINT, 0, 12, Gap.ONE_AT_A_TIME),
-        sites(SiteKind.COMMIT_POINT, 0, 1, Gap.NO_OUTCOME),
-        sites(SiteKind.CALL, 0, 900, Gap.OUT_OF_TIME),
-    )
-    gaps = [gap.partition(", namely")[0] for gap in build_scan_report(result).not_tested]
-    assert gaps == ["12 commit points", "900 calls", "1 commit point"]
-
-
 def test_no_cache_is_blamed_for_the_calls_that_only_some_sends_make() -> None:
     result = result_with(REQUIRED)
     report = build_scan_report(replace(result, cases=(untested(Gap.COLD_CALL, "leak", TIMEOUT.site), *result.cases)))
     limits = "Limits with this workload, which do not prevent a pass: calls that only some sends make."
     assert report.not_tested == (limits,)
-
-
-def test_a_scan_whose_trials_are_undecided_does_not_say_that_it_has_tried_nothing() -> None:
-    summary = build_scan_report(result_with(sites(SiteKind.COMMIT_POINT, 0, 3, Gap.NO_OUTCOME), trials=46)).summary
-    assert "ran 46 trials, but got no result for its 3 commit points" in summary
-    assert "Nothing" not in summary
-
-
-def test_a_scan_that_has_finished_no_trial_says_so() -> None:
-    result = result_with(sites(SiteKind.PAIR, 0, 3, Gap.OUT_OF_TIME), stopped_by=Gap.OUT_OF_TIME)
-    assert "The scan found 3 pairs to test, but finished no trial." in build_scan_report(result).summary
 
 
 def test_a_socket_of_another_user_is_listed_with_its_remedy() -> None:
@@ -479,6 +454,6 @@ def test_commit_points_lead_the_gaps_and_the_limits_share_the_last_line() -> Non
     )
     limits = [untested(reason, "leak", TIMEOUT.site) for reason in (Gap.NOT_CONCURRENT, Gap.COLD_CALL)]
     *gaps, last = build_scan_report(replace(result, cases=(*limits, *result.cases))).not_tested
-    assert [gap.partition(", namely")[0] for gap in gaps] == ["1 commit point", "1\xa0000 calls", "2 calls"]
+    assert [gap.partition(" not tested")[0] for gap in gaps] == ["1 commit point", "1\xa0000 calls", "2 calls"]
     assert last.startswith("Limits")
     assert last.count(";") == 1

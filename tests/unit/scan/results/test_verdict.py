@@ -68,7 +68,7 @@ def with_operations(**gaps: Gap) -> ScanResult:
 )
 def test_a_lasting_reason_prevents_a_pass_until_it_is_accepted_by_name(result: ScanResult, name: str) -> None:
     assert decide(result, Policy()).verdict is Verdict.INCONCLUSIVE
-    assert "--update-accepted" in build_scan_report(result).summary
+    assert "--update-accepted" in build_scan_report(result).notes[-1]
 
     entries = updated_entries(result, Policy())
 
@@ -97,7 +97,8 @@ def test_a_lasting_reason_prevents_a_pass_until_it_is_accepted_by_name(result: S
 )
 def test_neither_a_lack_of_time_nor_a_failure_of_the_scan_can_be_accepted(result: ScanResult) -> None:
     assert build_scan_report(result, accepts_all=True).verdict is Verdict.INCONCLUSIVE
-    assert "--update-accepted" not in build_scan_report(result).summary
+    report = build_scan_report(result)
+    assert "--update-accepted" not in " ".join((report.summary, *report.notes))
 
 
 @pytest.mark.parametrize("ending", sorted(BROKEN_SERVICE_ENDINGS))

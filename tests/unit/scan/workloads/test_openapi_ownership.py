@@ -397,6 +397,13 @@ async def test_the_records_without_a_deletion_are_listed(api: DocumentedApi) -> 
     assert sorted(left_records[0].identifiers) == sorted(identifiers)
 
 
+async def test_a_post_that_shows_no_record_is_not_listed(api: DocumentedApi) -> None:
+    api.add("POST /messages", lambda _: (200, {"sent": True}))
+    generation = await api.generate()
+    assert "POST /messages" in writes_to(api, "/")
+    assert not await generation.maker.left_records()
+
+
 async def test_the_second_record_of_a_race_is_listed(api: DocumentedApi) -> None:
     orders = api.add_collection("/orders")
     generation = await api.generate(then=lambda generation: run_trial(step_of(generation, "POST /orders"), copies=2))

@@ -18,6 +18,7 @@ from raftchaos.scan.results.left_behind import (
     merge_comparisons,
     not_shown_by_rows,
 )
+from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.left_behind import describe_left_behind, summarize_changes
 from raftchaos.scan.workloads.openapi.row_audit import compare_snapshots
 from tests.support.scan_traces import call, knowledge_of
@@ -66,7 +67,7 @@ def test_only_a_harmless_key_is_shown(name: str, column: str, key: str, is_shown
 def test_the_name_of_a_table_excuses_no_deletion() -> None:
     comparison = compared(table("jobs", "id", ("7",)), table("jobs", "id"))
 
-    assert summarize_changes((), comparison) == "Check your data: the scan changed or deleted 1 existing row of jobs."
+    assert summarize_changes(ScanResult(row_comparison=comparison)) == "The scan changed or deleted 1 existing row."
 
 
 def test_a_table_without_a_key_cannot_tell_a_change_from_a_deletion() -> None:
@@ -97,7 +98,7 @@ def test_changes_that_the_scan_has_not_asked_for_are_listed_apart() -> None:
         "users: 1 existing row (ID 2) changed in pinged, last_login. The idle service makes such changes too.",
         "users: 1 existing row (ID 1) changed in last_login. That looks like bookkeeping.",
     )
-    assert summarize_changes((), comparison) == "Check your data: the scan changed or deleted 1 existing row of users."
+    assert summarize_changes(ScanResult(row_comparison=comparison)) == "The scan changed or deleted 1 existing row."
 
 
 @pytest.mark.parametrize(
@@ -144,7 +145,8 @@ def test_only_a_table_that_was_read_whole_refutes_an_inferred_change(
     rates = table("rates", "id", ("1",), limit=limit)
     inferred = [ChangedRecord(operation="POST /rates", table="public.rates")]
 
-    assert (summarize_changes(inferred, compared(rates, rates)) == "") is is_refuted
+    result = ScanResult(changed_records=tuple(inferred), row_comparison=compared(rates, rates))
+    assert (summarize_changes(result) is None) is is_refuted
 
 
 def test_records_are_inferred_only_where_no_rows_show_them() -> None:

@@ -1,0 +1,232 @@
+"""Words the ending of a scan: its findings, how much it has tested, what it has changed, and what to do next.
+
+Each part is meant for one line of a terminal, so it has counts in place of lists, and names at most one subject.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Final, assert_never
+
+from raftchaos.common.text import clip
+from raftchaos.common.verdict import Verdict
+from raftchaos.reports.text import as_sentence, count_of, format_count, format_duration
+from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.results.next_step import Action, main_obstacles, next_action
+from raftchaos.scan.results.report import Ending, ReasonKind, ReasonStatus, ReportedFinding, ReportedReason
+from raftchaos.scan.results.scan_result import ScanResult, severity_rank
+from raftchaos.scan.results.verdict import Decision, Reason, Requirement
+from raftchaos.scan.wording.coverage import explain, explain_gap
+from raftchaos.scan.wording.left_behind import summarize_changes
+from raftchaos.scan.wording.reasons import count_accepted_reasons
+from raftchaos.scan.wording.sentences import paragraph
+
+_MAX_NAME_BYTES: Final = 40
+"""A longer name would leave no room for what is said about it."""
+_TIME_MARGIN: Final = 1.2
+"""The factor by which the advised `--max-duration` exceeds the estimate, since trials may call for further ones."""
+_ACCEPT: Final = "add --accepted FILE --update-accepted"
+_REMEDIES: Final[dict[str, str]] = {
+    Gap.CANCELLED: "scan again, and let it finish",
+    Gap.REQUEST_FAILS: "correct that request, or leave it out",
+    Gap.SERVICE_DOWN: "find out why the service does not start, and scan again",
+    Gap.SHARD_MISSING: "merge again with the reports of all shards",
+    Gap.NO_FAULT: "add a request that calls it",
+    Gap.NOTHING_DECIDED: "choose requests and checks that reach a dependency",
+    Gap.CHANGED_EXISTING_RECORD: "restore that record, and --exclude the operation",
+}
+"""The remedies of the gaps whose explanations, which are also listed by the dozen, name none."""
+
+
+def describe_ending(
+    result: ScanResult, decision: Decision, findings: Sequence[ReportedFinding], reasons: Sequence[ReportedReason]
+) -> Ending:
+    """Return the ending of a scan. `findings` and `reasons` are those of its report."""
+    action = next_action(result, decision)
+    return Ending(
+        outcome=_describe_outcome(result, decision, findings, reasons),
+        coverage=None if result.is_replay else _describe_coverage(result),
+        changes=summarize_changes(result),
+        reason=_describe_reason(result, decision),
+        next_step=None if action is None else f"Next: {_describe_action(action, result, decision, findings)}.",
+    )
+
+
+def summarize(ending: Ending) -> str:
+    """Return an ending as one paragraph."""
+    parts = (as_sentence(ending.outcome), ending.coverage, ending.reason, ending.next_step, ending.changes)
+    return paragraph(*filter(None, parts))
+
+
+def advise_on_time(result: ScanResult) -> str:
+    """Return a clause that says how to give a scan the time that this one has lacked."""
+    if not result.missing_seconds:
+        return "scan again with a longer --max-duration"
+    # Another scan starts from the beginning, so the time that this one lacks would be of no use to the reader.
+    minutes = math.ceil(_TIME_MARGIN * (result.duration_seconds + result.missing_seconds) / 60)
+    return f"scan again with --max-duration={minutes}m"
+
+
+# ---- What was found and tested
+
+
+def _describe_outcome(
+    result: ScanResult, decision: Decision, findings: Sequence[ReportedFinding], reasons: Sequence[ReportedReason]
+) -> str:
+    if result.is_replay and result.is_complete and (findings or not decision.obstacles):
+        if not findings:
+            return "the finding no longer occurs in its trial."
+        if result.has_replayed_finding:
+            return "the finding still occurs."
+        return "the finding did not occur, but its trial shows a different one."
+    severities = [finding.severity for finding in findings if finding.accepted is None]
+    accepted_count = len(findings) - len(severities)
+    noun = "new finding" if accepted_count else "finding"
+    phrases = [f"no {noun}s"]
+    if severities:
+        counts = (f"{severities.count(severity)} {severity}" for severity in Severity if severity in severities)
+        phrases = [f"{count_of(len(severities), noun)} ({', '.join(counts)})"]
+        if decision.verdict is not Verdict.FAILED:
+            phrases[0] += " below --fail-on"
+    if accepted_count:
+        phrases.append(f"{accepted_count} accepted")
+    suspicions = [reason for reason in reasons if reason.kind is ReasonKind.SUSPICIOUS]
+    if suspicion_count := sum(reason.status is not ReasonStatus.ACCEPTED for reason in suspicions):
+        phrases.append(count_of(suspicion_count, "suspicion"))
+    return f"{', '.join(phrases)}."
+
+
+def _describe_coverage(result: ScanResult) -> str:
+    counts = result.coverage.values()
+    if not counts:
+        return "No check had anything to test." if result.stopped_by is None else "Nothing was tested."
+    complete = sum(count.complete for count in counts)
+    partial = sum(count.partial for count in counts)
+    total = sum(count.total for count in counts)
+    text = f"Tested {format_count(complete)} of {count_of(total, 'fault site')}"
+    if partial:
+        text += f" fully and {format_count(partial)} in part,"
+    if result.shard is not None:
+        return f"{text} in shard {result.shard.number} of {result.shard.total}."
+    if gaps := [operation.gap for operation in result.operations]:
+        return f"{text} in {format_count(gaps.count(None))} of {count_of(len(gaps), 'operation')}."
+    return f"{text} in {format_duration(result.duration_seconds)}."
+
+
+# ---- Why
+
+
+def _describe_reason(result: ScanResult, decision: Decision) -> str | None:
+    """Return why a scan is inconclusive, why a failed one has ended early, or what a pass tolerates."""
+    if decision.verdict is Verdict.PASSED:
+        accepted = count_accepted_reasons(decision)
+        return f"You have accepted {accepted}." if accepted else None
+    obstacles = main_obstacles(result, decision)
+    if not obstacles:
+        return None
+    if decision.verdict is Verdict.INCONCLUSIVE:
+        return f"Why: {_describe_obstacles(obstacles, result)}."
+    return None if result.stopped_by is None else f"Incomplete: {_split(explain_gap(result.stopped_by))[0]}."
+
+
+def _describe_obstacles(obstacles: Sequence[Reason], result: ScanResult) -> str:
+    """Return a clause about the first of some obstacles with the same code."""
+    first = obstacles[0]
+    if first.code == Gap.OUT_OF_TIME:
+        return explain_gap(Gap.OUT_OF_TIME)
+    if first.requirement is Requirement.NO_SUSPICION:
+        if first.title is not None:
+            return f'"{_shorten(first.title)}" is not confirmed'
+        return f"a trial of {_shorten(_name_of(first) or 'the service')} is suspicious"
+    cause, _ = _split(_explain(first, result))
+    if not first.subject:
+        return cause
+    others = " and others" if any(_name_of(other) != _name_of(first) for other in obstacles) else ""
+    return f"{_shorten(_name_of(first))}{others}: {cause}"
+
+
+def _name_of(reason: Reason) -> str:
+    site = reason.site
+    return reason.subject if site is None else site.request or site.dependency or reason.subject
+
+
+def _shorten(name: str) -> str:
+    return clip(name, _MAX_NAME_BYTES)
+
+
+def _explain(reason: Reason, result: ScanResult) -> str:
+    if reason.replay is not None:  # The explanation of a weakness is its text as a finding.
+        return explain_gap(Gap(reason.code))
+    return explain(reason.code, reason.explanation, "" if reason.site is None else reason.site.request, result)
+
+
+def _split(explanation: str) -> tuple[str, str | None]:
+    """Return the cause with which an explanation begins, and its first remedy if it has one (see `NotTested`)."""
+    cause, *remedies = explanation.replace("`", "").split(". ")
+    return cause, f"{remedies[0][:1].lower()}{remedies[0][1:]}" if remedies else None
+
+
+# ---- What to do next
+
+
+def _describe_action(  # noqa: C901 - one flat case for each action
+    action: Action, result: ScanResult, decision: Decision, findings: Sequence[ReportedFinding]
+) -> str:
+    match action:
+        case Action.FIX_FINDING:
+            new_findings = (finding for finding in findings if finding.accepted is None)
+            worst = min(new_findings, key=lambda finding: severity_rank(finding.severity))
+            return f"fix finding {worst.number}, and check the fix with its replay"
+        case Action.COMPLETE_SCAN | Action.CLOSE_GAP:
+            return _describe_remedy(main_obstacles(result, decision)[0], result, decision)
+        case Action.LOG_IN:
+            return "log in with --user NAME or RAFTCHAOS_LOGIN_TOKEN"
+        case Action.ALLOW_MORE_TIME:
+            return advise_on_time(result)
+        case Action.EXAMINE_SUSPICION:
+            suspicion = main_obstacles(result, decision)[0]
+            if suspicion.replay is not None and not result.is_replay:
+                return f"try it again with --replay={suspicion.replay}"
+            if _can_accept_all(result, decision):
+                return f"read the suspicion. If harmless, {_ACCEPT}"
+            return "read the suspicion, and look at the service's log"
+        case Action.MERGE_SHARDS:
+            return "combine the JSON reports of all shards with raftchaos merge"
+        case Action.RUN_FULL_SCAN:
+            if result.is_replay:
+                return "a fix can bring a new weakness, so finish with a full scan"
+            return (
+                f"your options have left out some {'trials' if result.selected_trials else 'checks'}, so scan with all"
+            )
+        case Action.ALLOW_WRITES:
+            return "no operation that writes was tested, so add --allow-writes"
+        case Action.ALLOW_HOST:
+            return f"{_subject_with(Gap.REMOTE_DESTINATION, decision)} got no faults, so add --allow-host"
+        case Action.SCAN_OTHER_PROGRAM:
+            return f"{_subject_with(Gap.OTHER_PROGRAM, decision)} got no faults, so scan it too"
+        case Action.TEST_REMAINING_CALLS:
+            return f"to test the rest, {advise_on_time(result)}"
+        case _:
+            assert_never(action)
+
+
+def _describe_remedy(obstacle: Reason, result: ScanResult, decision: Decision) -> str:
+    _, own_remedy = _split(_explain(obstacle, result))
+    if remedy := _REMEDIES.get(obstacle.code, own_remedy):
+        return remedy
+    if obstacle.requirement is not None and obstacle.requirement in decision.shortfalls:
+        return f"if that is expected, accept less with --min-coverage={min(decision.shortfalls.values())}"
+    if _can_accept_all(result, decision):
+        return f"if that is expected, {_ACCEPT}"
+    return "remove that cause, and scan again"
+
+
+def _can_accept_all(result: ScanResult, decision: Decision) -> bool:
+    """Return whether accepting would lead to a pass. A replay does not read the accepted-findings file."""
+    return not result.is_replay and all(reason.name is not None for reason in decision.obstacles)
+
+
+def _subject_with(gap: Gap, decision: Decision) -> str:
+    return _shorten(next(reason.subject for reason in decision.reasons if reason.code == gap))
