@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import logging
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from raftchaos.scan.checks.framework.check import CheckErrors
@@ -15,8 +14,6 @@ from raftchaos.scan.model.cases import AnyHistory
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import ScanEvent
-
-logger = logging.getLogger(__name__)
 
 
 @dataclass(kw_only=True)
@@ -39,10 +36,3 @@ class ScanContext:
     def remaining_seconds(self) -> float:
         """The time until the deadline."""
         return max(0.0, self.deadline - now())
-
-    async def locate(self, fingerprints: Sequence[str]) -> None:
-        """Give findings their source locations, as far as that works."""
-        try:
-            await self.collector.locate(fingerprints)
-        except Exception as error:  # noqa: BLE001 - No failure here is worth the loss of the findings.
-            logger.warning("Some findings have no source location: %r", error)

@@ -27,6 +27,7 @@ from raftchaos.scan.model.cases import AnyHistory, Case, CaseStatus, Gap, GapKin
 from raftchaos.scan.proxies.session import ScanEnded
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.recording.entries import Occasion
+from raftchaos.scan.results.finding_details import NoLocation
 from raftchaos.scan.results.progress import ScanEvent
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.same_cause import with_joined_fingerprints
@@ -131,13 +132,20 @@ class Engine:
             context.announcer.announce(loop.findings())
         if stopped_by is not None:  # The trials that would have followed must count as not tested.
             await loop.agenda.plan()
+        await self._locate_findings(loop, stopped_by)
+        result = self._result_of(loop, stopped_by, now() - started_at)
+        return loop.workload.complete(loop.agenda.complete(result))
+
+    async def _locate_findings(self, loop: TrialLoop, stopped_by: Gap | None) -> None:
+        """Give the findings of a loop their source locations, or the reasons why they have none."""
+        collector = self._context.collector
         fingerprints = [finding.fingerprint for finding in loop.findings()]
         if fingerprints and stopped_by not in (Gap.CANCELLED, Gap.SIDECAR_FAILED):
             located_at = now()
-            await self._run_within(_LOCATING_SECONDS, context.locate(fingerprints), loop)
-            context.deadline += now() - located_at
-        result = self._result_of(loop, stopped_by, now() - started_at)
-        return loop.workload.complete(loop.agenda.complete(result))
+            stopped_by = await self._run_within(_LOCATING_SECONDS, collector.locate(fingerprints), loop)
+            self._context.deadline += now() - located_at
+        is_stopped = stopped_by not in (None, Gap.OUT_OF_TIME)
+        collector.end_search(NoLocation.SCAN_STOPPED if is_stopped else NoLocation.OUT_OF_TIME)
 
     async def _run_within(self, seconds: float, work: Coroutine[None, None, None], loop: TrialLoop) -> Gap | None:
         """Do some work, and revert its faults. Return the reason why it has not come to its end, or None."""

@@ -7,6 +7,7 @@ until all cases are decided wherever it could spoil a later trial, as with a ser
 
 from __future__ import annotations
 
+import logging
 import os
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
@@ -17,14 +18,20 @@ from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, has_unhandled_error_event, logged_frames
 from raftchaos.scan.evidence.shared_code import SharedCode
 from raftchaos.scan.evidence.stacks import Caller, Frame, Stack, find_caller, language_of, library_modules
-from raftchaos.scan.model.cases import AnyHistory, AnyTrial
-from raftchaos.scan.results.finding_details import FindingDetails, SourceLine, TimelineEvent
+from raftchaos.scan.model.cases import AnyHistory, AnyTrial, ScanStopped
+from raftchaos.scan.proxies.session import ScanEnded
+from raftchaos.scan.results.finding_details import FindingDetails, NoLocation, SourceLine, TimelineEvent
 from raftchaos.scan.secrets.redaction import Redactor
 from raftchaos.scan.source_lines.inspector import Inspector
 from raftchaos.scan.workloads.base import EvidenceSource
 
+log = logging.getLogger(__name__)
+
 _SHOWN_FRAMES: Final = 3
 """Several requests may share the innermost frame, and its callers tell them apart."""
+
+_TOP_LEVEL: Final = "<module>"
+"""The function of a frame that runs the body of a Python module."""
 
 
 class _FirstOccurrence(NamedTuple):
@@ -34,10 +41,17 @@ class _FirstOccurrence(NamedTuple):
 
 
 class DetailCollector:
-    """Knows the first trial of each finding. Without an inspector, the details are only the timelines."""
+    """Knows the first trial of each finding. Without an inspector, the details are only the timelines.
 
-    def __init__(self, inspector: Inspector | None = None, secrets: Sequence[str] = ()) -> None:
+    Args:
+        why_no_hooks: The reason that all findings get if there is no inspector that can locate them.
+    """
+
+    def __init__(
+        self, inspector: Inspector | None = None, secrets: Sequence[str] = (), why_no_hooks: NoLocation | None = None
+    ) -> None:
         self._inspector = inspector
+        self._why_no_hooks = why_no_hooks
         self._redactor = Redactor(secrets)
         self._logs = TrialLogs()
         self._occurrences: dict[str, _FirstOccurrence] = {}
@@ -45,6 +59,8 @@ class DetailCollector:
         """For each finding, the stacks that have waited for its call, and those for its read if it has one."""
         self._partner_stacks: dict[str, Sequence[Sequence[Stack]]] = {}
         """The same for the second request of a pair."""
+        self._obstacles: dict[str, NoLocation] = {}
+        """For each finding, the reason why the latest search has got no stacks."""
         self._shared_code = SharedCode()
 
     def note_normal_output(self) -> None:
@@ -67,6 +83,7 @@ class DetailCollector:
         self._occurrences[fingerprint] = _FirstOccurrence(history, weakness, evidence)
         self._stacks.pop(fingerprint, None)  # Those of a less severe trial may be of another call.
         self._partner_stacks.pop(fingerprint, None)
+        self._obstacles.pop(fingerprint, None)
 
     @property
     def can_locate(self) -> bool:
@@ -79,24 +96,49 @@ class DetailCollector:
         return self.can_locate and evidence.can_locate_between_trials(history)
 
     async def locate(self, fingerprints: Sequence[str]) -> None:
-        """Take the snapshots for those of some findings that have none. Raises whatever a trial may raise."""
+        """Take the snapshots for those of some findings that have none. The caller must revert the faults."""
         if self._inspector is None or not self.can_locate:
             return
         try:
+            await self._search(fingerprints, self._inspector)
+        except (ScanStopped, ScanEnded):  # The next trial, if there is one, raises it again.
+            self._give_up(fingerprints, NoLocation.SCAN_STOPPED)
+        except Exception:  # No failure here is worth the loss of the findings.
+            log.debug("The search for source lines has failed.", exc_info=True)
+            self._give_up(fingerprints, NoLocation.INTERNAL_ERROR)
+
+    def end_search(self, reason: NoLocation) -> None:
+        """Record why the findings that the search has not got to will stay without a source location."""
+        self._give_up(self._occurrences, reason)
+
+    def _give_up(self, fingerprints: Iterable[str], reason: NoLocation) -> None:
+        for fingerprint in fingerprints:
+            self._obstacles.setdefault(fingerprint, reason)
+
+    async def _search(self, fingerprints: Sequence[str], inspector: Inspector) -> None:
+        try:
             for fingerprint in fingerprints:
-                history, weakness, evidence = self._occurrences[fingerprint]
-                if not any(self._stacks.get(fingerprint, ())):
-                    calls = [weakness.call] if weakness.read is None else [weakness.call, weakness.read]
-                    self._stacks[fingerprint] = await evidence.waiting_stacks(history, calls, self._inspector)
-                partner = weakness.partner
-                if partner is not None and partner.call is not None and partner.request != partner.held_request:
-                    calls = [partner.call] if partner.read is None else [partner.call, partner.read]
-                    stacks = await evidence.waiting_stacks(history, calls, self._inspector)
-                    self._partner_stacks[fingerprint] = stacks
+                await self._take_stacks(fingerprint, inspector)
             for fingerprint in fingerprints:  # This comes last, because the time may not suffice for both.
-                await self._find_shared_code(fingerprint, self._inspector)
+                await self._find_shared_code(fingerprint, inspector)
         finally:
-            await self._inspector.end_snapshots()
+            await inspector.end_snapshots()
+
+    async def _take_stacks(self, fingerprint: str, inspector: Inspector) -> None:
+        history, weakness, evidence = self._occurrences[fingerprint]
+        if not any(self._stacks.get(fingerprint, ())):
+            calls = [weakness.call] if weakness.read is None else [weakness.call, weakness.read]
+            stacks = await evidence.waiting_stacks(history, calls, inspector)
+            if isinstance(stacks, NoLocation):
+                self._obstacles[fingerprint] = stacks
+            else:
+                self._stacks[fingerprint] = stacks
+        partner = weakness.partner
+        if partner is not None and partner.call is not None and partner.request != partner.held_request:
+            calls = [partner.call] if partner.read is None else [partner.call, partner.read]
+            stacks = await evidence.waiting_stacks(history, calls, inspector)
+            if not isinstance(stacks, NoLocation):
+                self._partner_stacks[fingerprint] = stacks
 
     async def _find_shared_code(self, fingerprint: str, inspector: Inspector) -> None:
         history, weakness, evidence = self._occurrences[fingerprint]
@@ -120,6 +162,7 @@ class DetailCollector:
         logged_lines = (line for line in self._source_lines(logged_frames(lines)) if not os.path.isabs(line.file))
         return FindingDetails(
             location=location[:_SHOWN_FRAMES],
+            no_location=None if location else self._why_no_location(fingerprint),
             read_location=read_location,
             pair=() if weakness.partner is None else (weakness.partner.held_request, weakness.partner.request),
             partner_location=next(iter(partner_location), None),
@@ -133,6 +176,21 @@ class DetailCollector:
             normal_timeline=self._without_secrets(normal_timeline),
             log_lines=tuple(dict.fromkeys(map(self._redactor.log_line, error_messages(lines)))),
         )
+
+    def _why_no_location(self, fingerprint: str) -> NoLocation | None:
+        history, weakness, evidence = self._occurrences[fingerprint]
+        if self._why_no_hooks is NoLocation.WORKER_OR_BATCH_JOB:
+            return self._why_no_hooks
+        if not evidence.can_hold(history, weakness.call):  # This comes first, because no option would help.
+            return NoLocation.NO_SINGLE_CALL
+        if not self.can_locate:
+            return self._why_no_hooks
+        if fingerprint not in self._stacks:
+            return self._obstacles.get(fingerprint, NoLocation.POSTPONED)
+        caller = self._logic(self._stacks[fingerprint][0])
+        if caller is None or all(frame.function == _TOP_LEVEL for frame in caller.frames):
+            return NoLocation.UNCERTAIN
+        return NoLocation.SOURCE_UNREADABLE
 
     def _caller(self, stacks: Sequence[Stack]) -> Caller | None:
         command_words = () if self._inspector is None else self._inspector.command_words
@@ -164,7 +222,7 @@ class DetailCollector:
         if self._inspector is None or not self.can_locate:
             return ()
         lines = dict.fromkeys(map(self._inspector.source_line, frames))
-        readable = (line for line in lines if line is not None and line.function != "<module>")
+        readable = (line for line in lines if line is not None and line.function != _TOP_LEVEL)
         return tuple(replace(line, text=self._redactor.source_line(line.text)) for line in readable)
 
     def _without_secrets(self, events: Sequence[TimelineEvent]) -> tuple[TimelineEvent, ...]:

@@ -312,6 +312,6 @@ class TrialLoop:
             return
         for fingerprint in list(context.announcer.unannounced):
             if context.collector.can_locate_between_trials(fingerprint):
-                await context.locate([fingerprint])
+                await context.collector.locate([fingerprint])
                 await self.workload.tracer.revert_all()
         context.announcer.announce(self.findings())

@@ -87,6 +87,8 @@ class Stack(msgspec.Struct, frozen=True, rename="camel"):
     """Whether it is a promise that no request has led to, such as that of a job or a timer."""
     main_package: str | None = None
     """For a promise, the npm package that contains the main module of its process."""
+    named_packages: tuple[str, ...] = ()
+    """In Python, the loaded packages that the command of its process names."""
 
 
 @dataclass(frozen=True)
@@ -169,7 +171,7 @@ def _callers_by_preference(
     """Yield the callers in the project, and then those in the installed packages that may be the application.
 
     In Node.js, that is the package of the main module, and after it the other packages of its scope. Elsewhere it is a
-    package that the command names, and after it the one that handles the request or the job.
+    package that the service's or the process's command names, and then the one that handles the request or the job.
     """
     handlers = handling_packages(stacks) or set(known_handlers)
     stacks = list(map(_without_wrappers, stacks))
@@ -178,8 +180,8 @@ def _callers_by_preference(
         return set()
 
     def started_packages(stack: Stack) -> set[str]:
-        names = set(command_words) if stack.created_at is None else set(filter(None, [stack.main_package]))
-        return names - _DISPATCHER_PACKAGES
+        names = [*command_words, *stack.named_packages] if stack.created_at is None else [stack.main_package]
+        return set(filter(None, names)) - _DISPATCHER_PACKAGES
 
     def related_packages(stack: Stack) -> set[str]:
         if stack.created_at is None:

@@ -21,13 +21,16 @@ from raftchaos.scan.evidence.stacks import Snapshots, Stack, common_stacks, find
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile, call_key
+from raftchaos.scan.model.sqlite import selector_of_transaction
 from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.transactions import DATA_KINDS
 from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.sqlite import is_sqlite
 from raftchaos.scan.procedures.in_flight import Send, Sends, tear_down_flows
 from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.results.finding_details import NoLocation
 from raftchaos.scan.source_lines.inspector import Inspector
 
 _HOLD_MS: Final = 10_000
@@ -76,7 +79,8 @@ def sampling_trials(profile: RequestProfile, dependency: str) -> list[Trial]:
             numbers[call.name] += 1
             if call.kind in DATA_KINDS or call.kind is CallKind.COMMIT:
                 trial = _holding_trial(profile, distinct, number=numbers[call.name])
-                trials_by_kind[call.kind].setdefault(_subject_of(call), trial)
+                if trial is not None:
+                    trials_by_kind[call.kind].setdefault(_subject_of(call), trial)
     sample = []
     for trials_by_subject in trials_by_kind.values():
         trials = list(trials_by_subject.values())
@@ -89,9 +93,13 @@ def _subject_of(call: Call) -> str:
     return call.name if call.kind in DATA_KINDS else call.previous_name
 
 
-def _holding_trial(profile: RequestProfile, call: DistinctCall, **position: int | str) -> Trial:
+def _holding_trial(profile: RequestProfile, call: DistinctCall, **position: int | str) -> Trial | None:
+    """Return the trial that holds a call, or None for a SQLite transaction without a write, which no fault selects."""
     delay = faults.fault_at(call, "latency", {"latencyMs": _HOLD_MS}, count=1, **position)
-    return faults.trial_at(profile, call, delay, Impact.HELD_CALL)
+    trial = faults.trial_at(profile, call, delay, Impact.HELD_CALL)
+    if is_sqlite(call.example) and selector_of_transaction(trial.faults[0]) is None:
+        return None
+    return trial
 
 
 def _only_affected_call(history: History, profile: RequestProfile) -> DistinctCall | None:
@@ -118,12 +126,20 @@ class Locator:
         """Whether a hold has outlasted a timeout, which may have damaged the service."""
         self._is_blocked_by_hold = False
         """Whether a process cannot report its stacks while SQLite waits, as Node.js with a synchronous library."""
+        self._has_missed_snapshot = False
         self.traced_calls: list[TracedCall] = []
         """All calls that have been held. Their stacks may include those of background work."""
 
+    @property
+    def obstacle(self) -> NoLocation:
+        """The reason why a trial is missing from the result of `waiting_stacks`."""
+        if not self._has_missed_snapshot:
+            return NoLocation.NOT_HELD
+        return NoLocation.NO_STACKS if self._inspector.has_reported_stacks else NoLocation.UNSUPPORTED_RUNTIME
+
     async def waiting_stacks(self, trials: Sequence[Trial]) -> dict[bytes, Sequence[Stack]]:
         """Return the stacks that wait for the call of each `locating_trial`, by its key. The first one has priority."""
-        if not trials or (before := await self._inspector.stacks()) is None:
+        if not trials or (before := await self._snapshot()) is None:
             return {}
         first: dict[bytes, Sequence[Stack]] = {}
         located: dict[bytes, Sequence[Stack]] = {}
@@ -139,9 +155,14 @@ class Locator:
 
     async def trace(self, trials: Sequence[Trial]) -> None:
         """Add the calls of `sampling_trials` to `traced_calls`, with a single send."""
-        if (before := await self._inspector.stacks()) is not None:
+        if (before := await self._snapshot()) is not None:
             self._is_quiet = False  # No second send follows, so the snapshots that would decide on one are saved.
             await self._send(trials, before)
+
+    async def _snapshot(self) -> Sequence[Stack] | None:
+        stacks = await self._inspector.stacks()
+        self._has_missed_snapshot |= stacks is None
+        return stacks
 
     async def _send(self, trials: Sequence[Trial], before: Sequence[Stack]) -> dict[bytes, Sequence[Stack]]:
         if not await self._service.set_up(self._request.name):
@@ -171,7 +192,7 @@ class Locator:
         calls = [call for call in self._tracer.calls_since(0.0) if call.kind in DATA_KINDS]
         await tear_down_flows([self._request], self._tracer)
         self.has_caused_failure |= not outcome.is_good
-        if not outcome.is_good or (after := await self._inspector.stacks()) is None:
+        if not outcome.is_good or (after := await self._snapshot()) is None:
             return {}
         self._is_quiet &= Counter(before) == Counter(after) and all(map(self._profile.distinct_call, calls))
         stacks: dict[bytes, Sequence[Stack]] = {}
@@ -190,7 +211,7 @@ class Locator:
         self, delay: TrialFault, other_delays: Iterable[TrialFault], send: Send
     ) -> tuple[Call, Snapshots] | None:
         """Return the held call and the snapshot during its hold, without those before and after the send."""
-        early = await self._inspector.stacks() if self._is_quiet else None
+        early = await self._snapshot() if self._is_quiet else None
         is_in_sqlite = delay.proxy in self._tracer.sqlite_dependencies
         if is_in_sqlite and (self._is_blocked_by_hold or (self._is_quiet and early is None)):
             self._is_blocked_by_hold = True
@@ -200,7 +221,7 @@ class Locator:
             call_count = len(self._service.own_calls(self._request.name))
             await self._tracer.watch(_SETTLE_SECONDS)
             has_responded = send.has_ended
-            during = await self._inspector.stacks()
+            during = await self._snapshot()
             await self._tracer.refresh()
             if len(self._service.own_calls(self._request.name)) == call_count:
                 break

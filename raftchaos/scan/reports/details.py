@@ -7,7 +7,7 @@ import textwrap
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.scan.results.finding_details import FindingDetails, SourceLine, TimelineEvent
+from raftchaos.scan.results.finding_details import FindingDetails, NoLocation, SourceLine, TimelineEvent
 
 _MAX_TEXT_LENGTH: Final = 72
 _MAX_EXCERPT_TEXT_LENGTH: Final = 52
@@ -20,6 +20,23 @@ _COLUMN_WIDTH: Final = 36
 _BACKGROUND_LABEL: Final = "(background) "
 """It begins the calls that belong to no copy, and is as wide as the label of a copy."""
 _NO_BREAK: Final = "\N{NO-BREAK SPACE}"
+_NO_LOCATION_TEXTS: Final = {
+    NoLocation.TURNED_OFF: "--no-locations has turned the search off",
+    NoLocation.NOT_STARTED_BY_SCAN: "for that, give the scan the service's command after --",
+    NoLocation.WORKER_OR_BATCH_JOB: "the scan looks for none in a worker or a batch job",
+    NoLocation.REMOTE_ENGINE: "for that, the Docker engine must run on this machine",
+    NoLocation.UNSUPPORTED_RUNTIME: "the scan can ask only Python, Node.js and a JDK for one",
+    NoLocation.NO_SINGLE_CALL: "the scan cannot tie this finding to a single call",
+    NoLocation.NOT_HELD: "the scan could not pause the request at this call",
+    NoLocation.NO_STACKS: "the service was blocked or too busy to report its stacks",
+    NoLocation.UNCERTAIN: "the stacks point to no single line of your own code",
+    NoLocation.SOURCE_UNREADABLE: "the scan cannot read the file that makes the call",
+    NoLocation.POSTPONED: "the scan looks for it after the trials",
+    NoLocation.OUT_OF_TIME: "no time was left. A replay looks for it again",
+    NoLocation.SCAN_STOPPED: "the scan had to stop first. A replay looks for it again",
+    NoLocation.INTERNAL_ERROR: "the search failed, which is a bug in raftchaos",
+}
+"""Each fits into one line of a terminal, because it may stand under every finding."""
 
 
 def detail_lines(details: FindingDetails) -> list[str]:
@@ -55,13 +72,14 @@ def fix_code_lines(details: FindingDetails) -> list[str]:
 
 
 def location_lines(details: FindingDetails) -> list[str]:
-    """Return the line that makes the call with its code, and the positions of its callers, or else a logged trace."""
+    """Return the line that makes the call with its code, and its callers, or else why there is none, and a logged trace."""
     if details.location:
         innermost, *callers = details.location
         lines = _call_lines(innermost, details.read_location)
         lines += [f"  called from {_position(caller)}" for caller in callers]
     else:
-        lines = [f"In a logged stack trace: {_position(line)} | {line.text}" for line in details.logged_trace]
+        lines = [] if details.no_location is None else [f"No source line: {_NO_LOCATION_TEXTS[details.no_location]}."]
+        lines += [f"In a logged stack trace: {_position(line)} | {line.text}" for line in details.logged_trace]
     if details.location and (details.partner_location, details.partner_read_location) == (
         details.location[0],
         details.read_location,

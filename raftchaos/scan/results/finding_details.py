@@ -18,6 +18,32 @@ class SourceLine(ApiObject, frozen=True):
     """The code, without the contents of its strings."""
 
 
+class NoLocation(StrEnum):
+    """The reason why a finding has no source line."""
+
+    TURNED_OFF = "turned_off"
+    NOT_STARTED_BY_SCAN = "not_started_by_scan"
+    WORKER_OR_BATCH_JOB = "worker_or_batch_job"
+    REMOTE_ENGINE = "remote_engine"
+    """The hooks reach a container only through a bind mount."""
+    UNSUPPORTED_RUNTIME = "unsupported_runtime"
+    NO_SINGLE_CALL = "no_single_call"
+    """The fault has met a whole dependency, a start or a stop, or a call that a request does not always make."""
+    NOT_HELD = "not_held"
+    """The call did not come again, or the request did not survive its hold."""
+    NO_STACKS = "no_stacks"
+    """A process has failed to report its stacks, as Node.js does while a synchronous call blocks it."""
+    UNCERTAIN = "uncertain"
+    """The stacks show none of the user's code, or several candidates."""
+    SOURCE_UNREADABLE = "source_unreadable"
+    POSTPONED = "postponed"
+    """The search follows the trials, so only a finding that is announced during the scan has this reason."""
+    OUT_OF_TIME = "out_of_time"
+    SCAN_STOPPED = "scan_stopped"
+    """The scan was cancelled, or the service no longer worked."""
+    INTERNAL_ERROR = "internal_error"
+
+
 class EventKind(StrEnum):
     """The meaning of an event of a timeline for the service's data."""
 
@@ -56,6 +82,8 @@ class FindingDetails(ApiObject, frozen=True):
 
     location: tuple[SourceLine, ...] = ()
     """The line that makes the call, followed by its callers."""
+    no_location: NoLocation | None = None
+    """The reason why `location` is empty."""
     logged_trace: tuple[SourceLine, ...] = ()
     """The user's lines in a stack trace that the service logged. They may handle the error, and not make the call."""
     library_modules: tuple[str, ...] = ()

@@ -42,6 +42,10 @@ class ContainerInspector:
     def can_locate(self) -> bool:
         return all(copy.hooks is not None for copy in self._copies.values())
 
+    @property
+    def has_reported_stacks(self) -> bool:
+        return any(copy.hooks is not None and copy.hooks.has_replied for copy in self._copies.values())
+
     def take_output(self) -> str:
         return self._service.take_output()
 

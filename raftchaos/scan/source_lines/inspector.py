@@ -20,6 +20,10 @@ class Inspector(Protocol):
     def can_locate(self) -> bool:
         """Whether the scan may look for source locations."""
 
+    @property
+    def has_reported_stacks(self) -> bool:
+        """Whether any process of the target has shown that its runtime can report stacks."""
+
     def take_output(self) -> str:
         """Return the target's output since the previous call, or its beginning if it is long."""
 

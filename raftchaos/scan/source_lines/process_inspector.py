@@ -80,7 +80,7 @@ class HookFolder:
             await asyncio.sleep(_WAKE_SECONDS)
         deadline = now() + _REPLY_TIMEOUT_SECONDS
         files = sorted(self._exchange_folder.glob("*.json"))
-        self.has_replied |= bool(files)
+        self.has_replied |= bool(files or others)
         replies = [await _read_reply(file, number, deadline, is_running) for file in files]
         self.native_drivers = tuple(sorted(set(self.native_drivers).union(*(reply.drivers for reply in replies))))
         if errors := [reply.error for reply in replies if reply.error]:
@@ -107,6 +107,10 @@ class ProcessInspector:
     @property
     def can_locate(self) -> bool:
         return self._hooks is not None
+
+    @property
+    def has_reported_stacks(self) -> bool:
+        return self._hooks is not None and self._hooks.has_replied
 
     def take_output(self) -> str:
         return self._command.take_output()

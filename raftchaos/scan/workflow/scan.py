@@ -49,6 +49,7 @@ from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.proxies.session import ProxySession, ScanSession
 from raftchaos.scan.recording.entries import Occasion, ScanOptions
+from raftchaos.scan.results.finding_details import NoLocation
 from raftchaos.scan.results.progress import ScanEvent
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.report import ScanReport
@@ -305,7 +306,7 @@ class Scan:
         checks = self._checks
         if self._startup.batch_job is not None and self._replay is None:  # A batch job is not deployed.
             checks = tuple(check for check in checks if isinstance(check, Check))
-        collector = DetailCollector(environment.inspector, environment.secrets())
+        collector = DetailCollector(environment.inspector, environment.secrets(), self._why_no_hooks())
         return Engine(
             workload,
             checks,
@@ -316,6 +317,17 @@ class Scan:
             on_history=self._record,
             acceptance=Acceptance(environment.plan.accepted, accepts_all=environment.plan.accepts_all),
         )
+
+    def _why_no_hooks(self) -> NoLocation | None:
+        """Return the reason why the scan cannot ask the target for its stacks, or None if it can."""
+        inspector = self._environment.inspector
+        if self._plan.worker is not None or self._startup.batch_job is not None:
+            return NoLocation.WORKER_OR_BATCH_JOB
+        if not self._plan.finds_source_lines:
+            return NoLocation.TURNED_OFF
+        if inspector is None:
+            return NoLocation.NOT_STARTED_BY_SCAN
+        return None if inspector.can_locate else NoLocation.REMOTE_ENGINE
 
     async def _run_engine(
         self, session: ProxySession, engine: Engine, flows: ServiceFlows, target: Target | None = None

@@ -20,7 +20,7 @@ from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, Site
 from raftchaos.scan.planning.pace import Cost
 from raftchaos.scan.procedures.events import BatchListener, Control, Malfunction
 from raftchaos.scan.proxies.tracer import Tracer
-from raftchaos.scan.results.finding_details import TimelineEvent
+from raftchaos.scan.results.finding_details import NoLocation, TimelineEvent
 from raftchaos.scan.results.scan_result import Dependency, ScanResult
 from raftchaos.scan.results.sites import CountedSite, SiteKind
 from raftchaos.scan.source_lines.inspector import Inspector
@@ -126,15 +126,19 @@ class EvidenceSource(ABC, Generic[HistoryT]):
     ) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
         """Return the events of a trial, and those of the same work without faults."""
 
+    def can_hold(self, history: HistoryT, call: Call | None) -> bool:
+        """Return whether the work can be brought to make a call again. None stands for the call of the trial."""
+        return False
+
     def can_locate_between_trials(self, history: HistoryT) -> bool:
         """Return whether `waiting_stacks` is quick for a finding, and unlikely to disturb the next trials."""
         return False
 
     async def waiting_stacks(
         self, history: HistoryT, calls: Sequence[Call | None], inspector: Inspector
-    ) -> Sequence[Sequence[Stack]]:
-        """Hold some calls, and return the stacks that wait for each. None stands for the call of the trial."""
-        return ()
+    ) -> Sequence[Sequence[Stack]] | NoLocation:
+        """Hold some calls, and return the stacks that wait for each, or the reason why the first one has none."""
+        return NoLocation.NO_SINGLE_CALL
 
     async def shared_code(self, history: HistoryT, call: Call | None, inspector: Inspector) -> SharedCode:
         """Compare a call of `waiting_stacks` with others of its request, which are held for that."""

@@ -20,7 +20,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.procedures.locate import Locator, locating_trial, sampling_trials
 from raftchaos.scan.procedures.service import ScannedService
-from raftchaos.scan.results.finding_details import TimelineEvent
+from raftchaos.scan.results.finding_details import NoLocation, TimelineEvent
 from raftchaos.scan.results.scan_result import Dependency
 from raftchaos.scan.source_lines.inspector import Inspector
 from raftchaos.scan.workloads.base import EvidenceSource
@@ -71,6 +71,11 @@ class RequestEvidence(EvidenceSource[History]):
         reads = [weakness.read, None if weakness.partner is None else weakness.partner.read]
         return copies_timeline(replace(history, trace=trace), profiles, [read for read in reads if read is not None])
 
+    def can_hold(self, history: History, call: Call | None) -> bool:
+        if history.trial.procedure is ProcedureName.IDLE:
+            return False
+        return locating_trial(history, call, self._knowledge.profiles[self._request_of(history, call)]) is not None
+
     def can_locate_between_trials(self, history: History) -> bool:
         is_robust = not (self._health.is_broken or self._health.service_failures)
         is_batch_job = self._knowledge.profiles[history.trial.request].is_batch_job
@@ -78,15 +83,17 @@ class RequestEvidence(EvidenceSource[History]):
 
     async def waiting_stacks(
         self, history: History, calls: Sequence[Call | None], inspector: Inspector
-    ) -> Sequence[Sequence[Stack]]:
+    ) -> Sequence[Sequence[Stack]] | NoLocation:
         name = self._request_of(history, calls[0])
         trials = [locating_trial(history, call, self._knowledge.profiles[name]) for call in calls]
         if trials[0] is None or history.trial.procedure is ProcedureName.IDLE:
-            return ()
+            return NoLocation.NO_SINGLE_CALL
         if new_trials := [trial for trial in trials if trial is not None and not self._stacks.get(trial.key)]:
             locator = await self._locator(name, inspector)
             self._stacks |= await locator.waiting_stacks(new_trials)
             self._note_holds(trials[0], locator)
+            if trials[0].key not in self._stacks:
+                return locator.obstacle
         return [self._stacks.get(trial.key, ()) for trial in trials if trial is not None]
 
     async def shared_code(self, history: History, call: Call | None, inspector: Inspector) -> SharedCode:

@@ -99,7 +99,18 @@ def _stacks() -> list[dict[str, Any]]:
         innermost_frames += [greenlet.gr_frame for greenlet in _instances(sys.modules["greenlet"].greenlet)]
     threads = [{"frames": _describe_stack(_calling_frames(frame))} for frame in innermost_frames]
     tasks = _task_stacks(sys.modules["asyncio"]) if "asyncio" in sys.modules else ()
-    return [*threads, *({"frames": _describe_stack(frames), "isTask": True} for frames in tasks)]
+    stacks = [*threads, *({"frames": _describe_stack(frames), "isTask": True} for frames in tasks)]
+    packages = _named_packages()
+    return [{**stack, "namedPackages": packages} for stack in stacks]
+
+
+def _named_packages() -> list[str]:
+    """Return the loaded packages that the command of this process names. The scan may only know a script around it."""
+    names = [os.path.basename(str(argument)) for argument in getattr(sys, "argv", ())]
+    names += [name.partition("_")[0] for name in names[:1]]  # The package `shop` may install `shop_server`.
+    names.append(getattr(sys.modules.get("__main__"), "__package__", None) or "")  # It is that of `python -m`.
+    words = {name.replace(":", ".").partition(".")[0] for name in names}
+    return sorted(word for word in words if word in sys.modules)
 
 
 def _describe_stack(frames: Iterable[Any]) -> list[dict[str, Any]]:
