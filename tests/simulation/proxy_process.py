@@ -105,6 +105,8 @@ class ProxyProcess(FakeDataPlane):
 class ProxyLink:
     """The `proxy.control.interface.ProxyControl` of one incarnation of the main process."""
 
+    restarts = 0
+
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._wanted: dict[str, tuple[str, str]] = {}

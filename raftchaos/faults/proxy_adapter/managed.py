@@ -63,7 +63,8 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         self._proxy = host.proxy
         self._proxies_with_own_certificate = host.proxies_with_own_certificate
         self._upstream_cluster_proxies = host.upstream_cluster_proxies
-        self._active: set[tuple[str, str]] = set()
+        self._active: dict[tuple[str, str], int] = {}
+        """The injections, each with the number of times that the data plane had been restarted before it."""
         self._pod_redirector = PodRedirector(host, catalog.type)
         self._injections_with_pod_proxy: set[tuple[str, str]] = set()
         self._redirect_plans: TargetCache[RedirectPlan] = TargetCache()
@@ -234,7 +235,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
             await self._pod_redirector.start_redirect(key, target, lease_end)
         else:
             await self._proxy.inject(spec)
-        self._active.add((key, target))
+        self._active[key, target] = self._proxy.restarts
 
     def _plan_for(self, plan: RedirectPlan, parameters: ProxyParameters) -> RedirectPlan:
         """Return the plan for an injection, given the one that was last resolved for its target, by whichever task."""
@@ -265,7 +266,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """End the fault in the data plane, and return its counters."""
-        self._active.discard((key, target))
+        self._active.pop((key, target), None)
         if redirect := self._redirects.get((key, target)):
             counters = await redirect.detach(data_plane_key(key, target))
             self._redirects.pop((key, target), None)
@@ -296,17 +297,18 @@ class ProxyFault(CatalogFault[ProxyParameters]):
 
         An injection ends this way if its redirect is gone, or if the data plane no longer lists the fault as active.
         """
-        expected_injections = set(self._active)
+        expected_injections = dict(self._active)
         if not expected_injections or not self._proxy.ready:
             return self._pod_redirector.ended_early()
         active_faults = await self._proxy.types_and_proxies()
         ended = {}
-        for injection_id in expected_injections:
+        for injection_id, earlier_restarts in expected_injections.items():
             redirect = self._redirects.get(injection_id)
             if redirect is not None and redirect.is_other_protocol:
                 ended[injection_id] = f"the server does not answer as HTTP, so its connections stay; {NOT_HTTP_HINT}"
             elif data_plane_key(*injection_id) not in active_faults:
-                ended[injection_id] = _explain_end(await self.effects(*injection_id))
+                has_restarted = self._proxy.restarts > earlier_restarts
+                ended[injection_id] = _explain_end(await self.effects(*injection_id), has_restarted=has_restarted)
         losses = {
             injection_id: TargetGone(loss)
             for injection_id, redirect in list(self._redirects.items())
@@ -372,11 +374,16 @@ class RedirectFault(ProxyFault):
         return redirect_plan.describe_side_effects(plan, self._host.own_pids())
 
 
-def _explain_end(effect: Mapping[str, int]) -> str:
+def _explain_end(effect: Mapping[str, int], *, has_restarted: bool) -> str:
     """Say why the proxy process has ended a fault that has these counters."""
     if MissCause.NOT_HTTP_AS_STATED in effect:
         return f"a new connection was neither HTTP nor HTTPS; {NOT_HTTP_HINT}"
-    return "the proxy process has ended the fault"
+    if has_restarted:
+        return "the proxy process exited or froze, and was restarted; see the peer's log, and run the experiment again"
+    return (
+        "its lease expired or its proxy was removed; a lease expires if the machine is too busy to renew it, so run "
+        "the experiment again at a lower load"
+    )
 
 
 def _resolve_upstreams(names: Collection[str], upstreams: Mapping[str, str]) -> dict[str, frozenset[str]]:

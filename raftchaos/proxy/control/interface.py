@@ -37,6 +37,11 @@ class ProxyControl(Protocol):
         """Whether the data plane is running, responds, and has the whole desired state, or is not needed yet."""
         ...
 
+    @property
+    def restarts(self) -> int:
+        """How often the data plane has been started again, because it had exited or stopped responding."""
+        ...
+
     async def ensure_started(self) -> None:
         """Start the data plane if it was not needed until now, and wait for it.
 

@@ -13,6 +13,8 @@ from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, Redirect
 class FakeDataPlane:
     """Implements `proxy.control.interface.ProxyControl`. Use `faults` to inspect it and `touch` to simulate traffic."""
 
+    restarts = 0
+
     def __init__(self, clock: Clock, socket_path: str = "/nonexistent/proxy.sock") -> None:
         self._clock = clock
         self._socket_path = socket_path

@@ -475,7 +475,8 @@ async def test_a_killed_or_frozen_proxy_releases_its_clients(node: Node, number:
     await node.wait_until_clean()
     assert ask(node.connect()).startswith("200")
     await until(lambda: node.proxy.restarts == 1)
-    assert await fault.wait_ended() == ["the proxy process has ended the fault"]
+    (reason,) = await fault.wait_ended()
+    assert "the proxy process exited or froze, and was restarted" in str(reason)
 
 
 async def test_the_kernel_and_the_reaper_end_a_frozen_proxy_without_the_main_process(node: Node) -> None:
