@@ -48,4 +48,10 @@ class Supervision:
 
     def _record_failure(self, task: asyncio.Task[object]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
-            self.fail(error.message if isinstance(error, RaftchaosError) else str(error) or repr(error))
+            self.fail(error.message if isinstance(error, RaftchaosError) else _describe_unexpected(error))
+
+
+def _describe_unexpected(error: BaseException) -> str:
+    if isinstance(error, TimeoutError):
+        return "it did not respond in time"
+    return str(error) or f"an internal error has occurred ({type(error).__name__})"

@@ -29,8 +29,10 @@ async def read_stores(
             output.close()
             try:
                 stores = await asyncio.wait_for(asyncio.to_thread(_find_stores, archive), SLOW_COMMAND_SECONDS)
-            except (tarfile.TarError, TimeoutError) as error:
-                raise DockerFailed("export", repr(error)) from None
+            except TimeoutError:
+                raise DockerFailed("export", f"it did not end within {SLOW_COMMAND_SECONDS:g} s") from None
+            except tarfile.TarError as error:
+                raise DockerFailed("export", f"its archive cannot be read: {error}") from None
     paths = {*trust_stores.SYSTEM_CA_BUNDLES}  # A mount may cover the image's own.
     for name in filter(environment.get, trust_stores.BUNDLE_VARIABLES):
         paths.add(os.path.join("/", container.config.working_dir, environment[name]))

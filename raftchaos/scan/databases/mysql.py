@@ -120,8 +120,8 @@ class MySqlConnection(Connection):
             if not self._driver.open:
                 raise ConnectionLost(str(error.args[-1])) from None
             raise QueryFailed(_PROBLEMS_BY_ERROR.get(error.args[0], QueryProblem.OTHER), str(error.args[-1])) from None
-        except ValueError as error:  # The rest of a response that cannot be decoded is still on its way.
-            raise ConnectionLost(type(error).__name__) from None
+        except ValueError:  # The rest of a response that cannot be decoded is still on its way.
+            raise ConnectionLost("a response could not be decoded") from None
 
     def select(self, query: str) -> Sequence[Any]:
         if self._is_mariadb:

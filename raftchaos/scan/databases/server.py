@@ -185,10 +185,10 @@ class DatabaseServer:
                 _disconnect(session, now())
             self._note_failure(session, UnreadReason.FAILED, str(error), is_final=False)
             return {}
-        except (TypeError, ValueError, IndexError) as error:
+        except (TypeError, ValueError, IndexError):
             # Other servers speak these protocols too, and may answer a query of the catalog with anything.
             log.debug("an answer of %s is unusable", self._dependency, exc_info=True)
-            self._note_failure(session, UnreadReason.UNSUPPORTED, type(error).__name__, is_final=True)
+            self._note_failure(session, UnreadReason.UNSUPPORTED, "its answer has an unknown form", is_final=True)
             return {}
         session.failure_count = 0
         return tables

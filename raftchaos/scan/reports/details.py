@@ -72,7 +72,7 @@ def fix_code_lines(details: FindingDetails) -> list[str]:
 
 
 def location_lines(details: FindingDetails) -> list[str]:
-    """Return the line that makes the call with its code, and its callers, or else why there is none, and a logged trace."""
+    """Return the line that makes the call and its callers, or else why there is none, and any logged trace."""
     if details.location:
         innermost, *callers = details.location
         lines = _call_lines(innermost, details.read_location)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import itertools
+import logging
 from collections.abc import Sequence
 from typing import Any
 
@@ -17,7 +18,7 @@ from raftchaos.scan.evidence.stacks import Frame, Stack
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.recording.entries import Occasion
-from raftchaos.scan.results.finding_details import SourceLine
+from raftchaos.scan.results.finding_details import NoLocation, SourceLine
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
 from tests.support.scanned_services import SETTINGS, Dependencies, Endpoint, engine_for, fingerprints, passed
@@ -29,6 +30,7 @@ class TaskInspector:
 
     command_words: frozenset[str] = frozenset()
     can_locate = True
+    has_reported_stacks = True
 
     def __init__(self, *functions: str) -> None:
         self._functions = functions
@@ -116,6 +118,52 @@ async def test_a_finding_is_announced_with_its_line_which_takes_a_second_hold_on
     (finding,) = (event.finding for event in events if isinstance(event, FindingConfirmed))
     assert [line.function for line in finding.details.location] == ["cart"]
     assert next(hold_count) == holds
+
+
+class InspectorOfOtherRuntime(TaskInspector):
+    has_reported_stacks = False
+
+    async def stacks(self) -> Any:
+        return None
+
+
+class InspectorOfBlockedProcess(InspectorOfOtherRuntime):
+    has_reported_stacks = True
+
+
+class FailingInspector(TaskInspector):
+    async def stacks(self) -> Sequence[Stack]:
+        raise KeyError("internal")
+
+
+@pytest.mark.parametrize(
+    ("inspector", "expected"),
+    [
+        (TaskInspector("cart"), None),
+        (None, NoLocation.NOT_STARTED_BY_SCAN),
+        (TaskInspector(), NoLocation.UNCERTAIN),
+        (InspectorOfOtherRuntime(), NoLocation.UNSUPPORTED_RUNTIME),
+        (InspectorOfBlockedProcess(), NoLocation.NO_STACKS),
+        (FailingInspector(), NoLocation.INTERNAL_ERROR),
+    ],
+)
+async def test_a_finding_without_a_line_says_why(
+    dependencies: Dependencies,
+    caplog: pytest.LogCaptureFixture,
+    inspector: TaskInspector | None,
+    expected: NoLocation | None,
+) -> None:
+    async def cart() -> int:
+        return 200 if await dependencies.call("a") else 404
+
+    workload = RequestWorkload(dependencies, Service([Endpoint("GET /cart", cart)]), SETTINGS)
+    collector = DetailCollector(inspector, why_no_hooks=NoLocation.NOT_STARTED_BY_SCAN if inspector is None else None)
+    result = await Engine(workload, [wrong_status.CHECK], SETTINGS.budget_seconds, collector=collector).run()
+
+    (finding,) = result.findings
+    assert finding.details.no_location is expected
+    assert bool(finding.details.location) is (expected is None)
+    assert not [record for record in caplog.records if record.levelno > logging.INFO]
 
 
 async def test_a_snapshot_is_taken_again_while_another_part_of_the_request_makes_calls(

@@ -11,11 +11,14 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.proxy.calls.sql_literals import without_literals
-from raftchaos.proxy.results.calls import Call
+from raftchaos.proxy.results.calls import Call, CallProtocol
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, logged_frames
 from raftchaos.scan.evidence.stacks import Frame, Origin, Snapshots, Stack, find_caller, waiting_stacks
 from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
-from raftchaos.scan.results.finding_details import EventKind
+from raftchaos.scan.model.sqlite import EMPTY_TRANSACTION, selector_of_transaction
+from raftchaos.scan.procedures.locate import sampling_trials
+from raftchaos.scan.reports.details import location_lines
+from raftchaos.scan.results.finding_details import EventKind, FindingDetails, NoLocation
 from raftchaos.scan.secrets.redaction import Redactor, secrets_in
 from raftchaos.scan.source_lines.hooks import python_stacks
 from raftchaos.scan.source_lines.process_inspector import command_words
@@ -230,6 +233,39 @@ def test_only_the_name_of_the_program_may_begin_with_that_of_its_package():
     words = command_words(["venv/bin/shop_server", "--config", "redis_settings.yaml"])
     assert "shop" in words
     assert "redis" not in words
+
+
+def test_a_process_names_its_installed_package_if_a_script_has_started_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "argv", ["venv/bin/store_server", "--password", "hidden"])
+    monkeypatch.setitem(sys.modules, "store", sys)
+    named_packages = tuple(python_stacks._named_packages())
+    frames = (STORE, library("werkzeug.serving"))  # The driver of SQLite has no frames.
+
+    caller = find_caller([Stack(frames, named_packages=named_packages)], {"start"})
+
+    assert (caller and caller.frames[0]) == STORE
+    assert "hidden" not in named_packages
+    assert find_caller([Stack(frames)], {"start"}) is None
+
+
+def test_a_sqlite_transaction_without_a_write_is_not_held() -> None:
+    calls = [
+        call("postgresql", "UPDATE polls", connection=1),
+        call("postgresql", "COMMIT", connection=1, previous_name="UPDATE polls"),
+        call("postgresql", "COMMIT", connection=2, previous_name=EMPTY_TRANSACTION),
+    ]
+    request = profile("POST /vote", [replace(each, protocol=CallProtocol.SQLITE) for each in calls])
+
+    selectors = [selector_of_transaction(trial.faults[0]) for trial in sampling_trials(request, "postgresql")]
+
+    assert [selector and selector.writes for selector in selectors] == [("UPDATE polls",)] * 2
+
+
+@pytest.mark.parametrize("reason", NoLocation)
+def test_the_reason_for_a_missing_line_fits_into_one_line(reason: NoLocation) -> None:
+    (line,) = location_lines(FindingDetails(no_location=reason))
+    assert line.startswith("No source line: ")
+    assert len(f"10. {line}") <= 80
 
 
 def test_both_timelines_show_the_same_part_of_a_long_request() -> None:
