@@ -45,6 +45,8 @@ def _section(advice: Advice, language: str) -> Iterator[str]:
     yield f"### {advice.name}"
     yield f"Fixes: {problems}. Tested with {advice.tested_with}, in {' and '.join(files)}."
     yield advice.text
+    for problem, text in advice.other_texts.items():
+        yield f"*{problem.replace('_', ' ').capitalize()}:* {text}"
     yield f"```{language.lower()}\n{advice.code}\n```"
     if unfixed := sorted({check for sample in samples for check in sample.unfixed}):
         yield f"This does not fix the sample's other findings: {', '.join(unfixed)}."

@@ -30,7 +30,7 @@ def add_timeout(names: str) -> str:
         return "Find out what the request waits for, and limit that wait with a timeout."
     return (
         f"Give calls to {names} a shorter timeout that also covers retries and the wait for a connection. When it "
-        "expires, discard the connection, and use a fallback or fail, for example with status 503."
+        "expires, discard the connection, and use a fallback or report an error."
     )
 
 

@@ -17,7 +17,8 @@ ADVICE: Final = (
         libraries=(HIKARI, PGJDBC),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="Set pgjdbc's `socketTimeout` and `connectTimeout` in seconds, and HikariCP's own timeouts in "
-        "milliseconds. Evict a connection after a read-only error.",
+        "milliseconds.",
+        other_texts={Problem.FAILOVER: "In HikariCP, call `evictConnection` after a read-only error."},
         snippet="""
             static void configure(HikariConfig config) {
                 config.addDataSourceProperty("socketTimeout", String.valueOf(TIMEOUT_SECONDS));

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import textwrap
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import Final
 
 from raftchaos.proxy.results.calls import CallProtocol
@@ -53,7 +54,9 @@ class Advice:
     """The protocols with which the code works, if those are not all that its libraries have in common."""
     problems: tuple[Problem, ...]
     text: str
-    """Full sentences that make sense without the code."""
+    """Full sentences that make sense without the code. They name only what cures the first of the problems."""
+    other_texts: Mapping[Problem, str] = field(default_factory=dict, hash=False)
+    """The same for each further problem that other parts of the code cure."""
     snippet: str | tuple[str, ...]
     """One block of code or several. Names in capitals, such as `TIMEOUT_MS`, stand for the user's own values."""
     is_example: bool = False

@@ -38,6 +38,7 @@ _CLOSING_ROLLS_BACK: Final = (
     "Closing rolls the transaction back. A ROLLBACK alone can time out too, and the next request then "
     "commits half of the failed transaction."
 )
+_PG_RELEASE: Final = "In node-postgres, call `client.release(true)` after an error."
 _PG_TIMEOUTS: Final = "const timeouts = { query_timeout: TIMEOUT_MS, connectionTimeoutMillis: TIMEOUT_MS };"
 _PG_POOL: Final = """
     const pool = new pg.Pool({ ...DATABASE, ...timeouts });
@@ -48,12 +49,16 @@ _PG_POOL: Final = """
 
 def _own_transaction(name: str, libraries: tuple[Library, ...], *blocks: str) -> Advice:
     """Return the advice for a library on top of node-postgres whose transactions can use a given connection."""
+    closing = "check out the connection for a transaction yourself, and close it after an error"
     return Advice(
         name=name,
         libraries=libraries,
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
-        text=f"In {libraries[0].name}, set both timeouts of the driver, check out the connection for a transaction "
-        f"yourself, and close it after an error. {_CLOSING_ROLLS_BACK}",
+        text=f"In {libraries[0].name}, set both timeouts of the driver, {closing}. {_CLOSING_ROLLS_BACK}",
+        other_texts={
+            Problem.LEAKED_TRANSACTION: f"In {libraries[0].name}, {closing}. {_CLOSING_ROLLS_BACK}",
+            Problem.FAILOVER: f"In {libraries[0].name}, {closing}.",
+        },
         snippet=blocks,
     )
 
@@ -65,6 +70,10 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In node-postgres, set both timeouts, and call `client.release(true)` after an error. "
         f"{_CLOSING_ROLLS_BACK}",
+        other_texts={
+            Problem.LEAKED_TRANSACTION: f"{_PG_RELEASE} {_CLOSING_ROLLS_BACK}",
+            Problem.FAILOVER: _PG_RELEASE,
+        },
         snippet=(
             'const pg = require("pg");',
             _PG_TIMEOUTS,
@@ -234,6 +243,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In mysql2, set `connectTimeout`, pass `timeout` with every statement including BEGIN and COMMIT, and "
         "destroy the connection after an error.",
+        other_texts={Problem.FAILOVER: "In mysql2, call `destroy()` on the connection after an error."},
         snippet=(
             'const mysql = require("mysql2/promise");',
             """
@@ -262,7 +272,12 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.LATE_WRITE, Problem.FAILOVER),
         text="In ioredis, set both timeouts together with `maxRetriesPerRequest: 0` and `enableOfflineQueue: "
         "false`, or a command that has failed is sent after reconnecting. Commands then fail until the "
-        "`ready` event. `reconnectOnError` reconnects when the server has become read-only.",
+        "`ready` event.",
+        other_texts={
+            Problem.LATE_WRITE: "In ioredis, set `maxRetriesPerRequest: 0` and `enableOfflineQueue: false`, or a "
+            "command that has failed is sent after reconnecting. Commands then fail until the `ready` event.",
+            Problem.FAILOVER: "In ioredis, let `reconnectOnError` return true for an error that begins with READONLY.",
+        },
         snippet=(
             'const Redis = require("ioredis");',
             """
@@ -490,7 +505,13 @@ ADVICE: Final = (
         libraries=(PRISMA, PRISMA_PG),
         problems=(Problem.TIMEOUT, Problem.LEAKED_TRANSACTION, Problem.FAILOVER),
         text="In Prisma, pass `PrismaPg` both timeouts of the driver, and a `Client` class that closes its connection "
-        f"after a timeout, or when the server has become read-only. {_CLOSING_ROLLS_BACK}",
+        f"after a timeout. {_CLOSING_ROLLS_BACK}",
+        other_texts={
+            Problem.LEAKED_TRANSACTION: "In Prisma, pass `PrismaPg` a `Client` class that closes its connection after "
+            f"a timeout. {_CLOSING_ROLLS_BACK}",
+            Problem.FAILOVER: "In Prisma, pass `PrismaPg` a `Client` class that closes its connection after a "
+            "read-only error.",
+        },
         snippet=(
             """
             const { PrismaPg } = require("@prisma/adapter-pg");

@@ -51,6 +51,13 @@ _PSYCOPG_TEXT: Final = (
     "psycopg has no setting for a query timeout, so override `wait` in a connection class, and close the "
     "connection there. That method is internal: scan again after an upgrade."
 )
+_PSYCOPG_FAILOVER_TEXT: Final = (
+    "In psycopg, override `wait` in a connection class, and close the connection at `ReadOnlySqlTransaction`. That "
+    "method is internal: scan again after an upgrade."
+)
+_SQLALCHEMY_FAILOVER_TEXT: Final = (
+    "In SQLAlchemy, listen for the engine's event `handle_error`, and set `is_disconnect` for a read-only error."
+)
 _PSYCOPG_CONNECTION: Final = """
     import psycopg
     from psycopg.errors import ReadOnlySqlTransaction, _WaitTimeout
@@ -81,9 +88,8 @@ def _redis_py_timeouts(name: str, library: Library) -> Advice:
         libraries=(library,),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In redis-py, set both socket timeouts and `retry=Retry(NoBackoff(), 0)`, since each retry waits "
-        "again and can repeat a write. `retry_on_error=[redis.ReadOnlyError]` closes a connection whose server has "
-        "become read-only. With WATCH, `transaction()` still retries without limit, and repeats a change whose reply "
-        "was lost.",
+        "again and can repeat a write. With WATCH, `transaction()` still retries without limit.",
+        other_texts={Problem.FAILOVER: "In redis-py, `retry_on_error=[redis.ReadOnlyError]` closes such a connection."},
         snippet=f"""
             import {module}
             from redis.backoff import NoBackoff
@@ -159,6 +165,7 @@ ADVICE: Final = (
         libraries=(PSYCOPG,),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=_PSYCOPG_TEXT,
+        other_texts={Problem.FAILOVER: _PSYCOPG_FAILOVER_TEXT},
         snippet=(
             "import psycopg_pool",
             _PSYCOPG_CONNECTION,
@@ -206,6 +213,7 @@ ADVICE: Final = (
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In asyncpg, set `command_timeout` and both kinds of `timeout`, and terminate a connection after an "
         "error instead of waiting for its ROLLBACK.",
+        other_texts={Problem.FAILOVER: "In asyncpg, call `terminate()` on a connection after an error."},
         snippet="""
             import asyncpg
             from contextlib import asynccontextmanager, suppress
@@ -247,8 +255,8 @@ ADVICE: Final = (
         name="sqlalchemy-psycopg2",
         libraries=(SQLALCHEMY, PSYCOPG2),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
-        text="In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`, and treat a read-only error as a disconnect. "
-        f"{_PSYCOPG2_TEXT}",
+        text=f"In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`. {_PSYCOPG2_TEXT}",
+        other_texts={Problem.FAILOVER: _SQLALCHEMY_FAILOVER_TEXT},
         snippet=(
             "import sqlalchemy",
             _PSYCOPG2_WAIT,
@@ -267,6 +275,7 @@ ADVICE: Final = (
         libraries=(SQLALCHEMY, PSYCOPG),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text=f"In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`. {_PSYCOPG_TEXT}",
+        other_texts={Problem.FAILOVER: _PSYCOPG_FAILOVER_TEXT},
         snippet=(
             "import sqlalchemy",
             _PSYCOPG_CONNECTION,
@@ -284,7 +293,8 @@ ADVICE: Final = (
         libraries=(SQLALCHEMY, ASYNCPG),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
         text="In SQLAlchemy, set `pool_timeout`, pass the timeouts of asyncpg in `connect_args`, and terminate a "
-        "connection after a timeout or a read-only error.",
+        "connection after a timeout.",
+        other_texts={Problem.FAILOVER: _SQLALCHEMY_FAILOVER_TEXT},
         snippet="""
             import sqlalchemy
             from sqlalchemy.ext.asyncio import create_async_engine
@@ -308,8 +318,9 @@ ADVICE: Final = (
         name="sqlalchemy-pymysql",
         libraries=(SQLALCHEMY, PYMYSQL),
         problems=(Problem.TIMEOUT, Problem.FAILOVER),
-        text="In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`, pass the timeouts of PyMySQL in "
-        "`connect_args`, and treat a read-only error as a disconnect.",
+        text="In SQLAlchemy, set `pool_timeout` and `pool_pre_ping`, and pass the timeouts of PyMySQL in "
+        "`connect_args`.",
+        other_texts={Problem.FAILOVER: _SQLALCHEMY_FAILOVER_TEXT},
         snippet=(
             "import sqlalchemy",
             _PYMYSQL_TIMEOUTS,

@@ -265,8 +265,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             title=f"A failure of {name} repeats {evidence.acknowledged_write}: {finding.site.request}",
             text=f"When {failure}, {request} or its job sent {evidence.acknowledged_write} "
             f"{format_times(evidence.times_sent)}, although the first one had been acknowledged.",
-            fix="Retry only the call that has failed, or make this write last, or use the same idempotency key in "
-            "every attempt. If its receiver drops duplicates, accept the finding.",
+            fix=f"Retry only the call that has failed, or send {evidence.acknowledged_write} after all other calls. If "
+            "its receiver drops duplicates, accept the finding.",
             caveat=unknown_receiver("the receiver"),
         )
     detail = "with a different idempotency key" if evidence.has_changed_key else "without an idempotency key"

@@ -144,8 +144,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     evidence: EffectNotRecorded = finding.evidence
     verb = "had already sent"
     fix = (
-        "Commit a pending record before the call, or write the call to an outbox table in the same transaction. "
-        "If the call may then be repeated, give it an idempotency key. Otherwise undo it when the transaction fails."
+        "Commit a pending record before the call. Or write the call to an outbox table in the same transaction, and "
+        "let a worker send it."
     )
     if evidence.follows_commit:
         verb = "still sent"

@@ -109,14 +109,15 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 def describe(finding: Finding, dependency: Dependency) -> Description:
     name = dependency.name
     failures = f"failures of {finding.site.call} at {name}"
-    fix = "Release the connection, the response and any slot of a semaphore on every path, as with `finally`."
     evidence: LastingChange | ConnectionsLeaked = finding.evidence
     if isinstance(evidence, ConnectionsLeaked):
         leak = f"{request_label(finding.site.request)} had left {evidence.added_connections} more connections open"
         text = f"After {evidence.failed_calls} {failures}, {leak}."
+        fix = "Close or release the connection of a failed call on every path, as with `finally`."
         return Description(f"Failed calls to {name} leak connections", text, fix)
     waited = format_duration(evidence.deviations.waited_seconds)
     text = f"After many {failures}, {describe_deviations(evidence.deviations)}, {waited} after {name} had recovered."
+    fix = "Release whatever a call holds, such as a connection or a slot of a semaphore, even if the call fails."
     return Description(f"Repeated errors of {name} exhaust the service", text, fix)
 
 

@@ -58,6 +58,9 @@ STILL_RECONNECTING: Final = NotTested(
     GapKind.UNTESTED,
 )
 
+_FLAG_FIX: Final = (
+    "Look for a lock or a flag that the failure has left set. Reset it on every path, and retry that if it fails."
+)
 _CAUSES: Final = {
     "never_reconnected": "no new connection",
     "never_recovered": "requests keep failing",
@@ -181,11 +184,10 @@ def _fix(evidence: LastingChange, dependency: str) -> str:
         )
     if evidence.fault_type == "half_open":  # Only a timeout reveals that a connection has gone silent.
         return f"Close a connection to {dependency} when a call on it times out, and open a new one."
-    if deviations.lacks(CallOrigin.REQUEST, CallOrigin.LATER_WORK):
-        return (
-            "Look for a lock or a flag that the failure has left set. Reset it on every path, and retry that if it "
-            "fails. In a worker, catch the error of each job, and discard the connection or session that has failed."
-        )
+    if deviations.lacks(CallOrigin.LATER_WORK):
+        return f"Catch the error of each job, and discard the connection or session that has failed. {_FLAG_FIX}"
+    if deviations.lacks(CallOrigin.REQUEST):
+        return _FLAG_FIX
     if evidence.waits_in_process:
         return (
             f"The request waits without calling {dependency}, so look for a lock in the process, or a slot of a pool, "

@@ -24,6 +24,9 @@ recorded the failure, or has left its rows to an outbox or to the next run of a 
 then carries the work. The failure of later work may also be kept in memory, where a reading request shows it. A flag or
 a text that only the fault causes may report the error, except to the sender of a webhook, which reads only the status.
 That is suspicious, unless a send without faults does the same.
+
+Some job queues do all their work in Redis scripts, which look the same whether they end a job or schedule its next
+attempt. If such a script follows the failure of a job, only `background.long_outage` can tell, by reading the queue.
 """
 
 from __future__ import annotations
@@ -37,7 +40,6 @@ from typing import Final
 from raftchaos.common.records.record import Finite, Texts
 from raftchaos.common.text import format_names
 from raftchaos.proxy.results.calls import Call, CallKind
-from raftchaos.reports import fixes
 from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
 from raftchaos.scan.history.claims import Claim, claim_of
@@ -49,7 +51,15 @@ from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.faulted_calls import ignored_conflict
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, is_job, is_outside_write, resource_of
+from raftchaos.scan.history.writes import (
+    BACKGROUND_WORK_SECONDS,
+    commit_points,
+    is_job,
+    is_outside_write,
+    is_script,
+    resource_of,
+    stored_writes,
+)
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
@@ -81,6 +91,12 @@ MAY_BE_SHOWN_LATER: Final = NotTested(
     "the work after the response failed, and no call recorded that. Make sure that a later response shows the failure",
     GapKind.NOTE,
 )
+MAY_BE_QUEUED_AGAIN: Final = NotTested(
+    "may_be_queued_again",
+    "a job failed, and its worker then ran a script in Redis, which may have scheduled another attempt. Make sure that "
+    "the queue retries the job",
+    GapKind.NOTE,
+)
 _NO_FAILED_WRITE: Final = NotApplicable("no_failed_write", "the trial does not reject a write of a job")
 
 
@@ -104,6 +120,8 @@ class EffectMissing(Evidence, frozen=True, tag="effect_missing"):
     outcome: Outcome
     writes: Texts
     waited_seconds: Finite = 0.0
+    follows_response: bool = False
+    """Whether the response does not wait for any of these writes, and so cannot report their loss."""
 
 
 # ---- Requests
@@ -136,6 +154,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     loss, writes = _loss_of(comparison, knowledge)
     if not writes or comparison.has_reaction_among(comparison.effects.stored) or comparison.is_made_up_later():
         return None if knowledge.is_replay and _shows_fix(comparison, writes, knowledge) else MAY_BE_BEST_EFFORT
+    follows_response = _follow_response(writes, profile)
+    if follows_response and _may_be_queued_again(history, knowledge):
+        return MAY_BE_QUEUED_AGAIN
     if claim is Claim.UNCLEAR:
         return _MAY_REPORT_ERROR
     if loss is not Loss.SKIPPED_OUTSIDE_WRITE and _may_be_shown_later(comparison, knowledge):
@@ -145,7 +166,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     may_reconnect = not trial.call or not trial.traces_one_send
     grace_seconds = knowledge.settings.recovery_seconds if may_follow or may_reconnect else BACKGROUND_WORK_SECONDS
     waited_seconds = max(0.0, history.watched_until - history.responded_at)
-    evidence = EffectMissing(loss, history.outcome, names_of(writes), waited_seconds)
+    evidence = EffectMissing(loss, history.outcome, names_of(writes), waited_seconds, follows_response)
     if loss is Loss.SKIPPED_OUTSIDE_WRITE:
         return Weakness(harms.SIDE_EFFECT_WRONG, evidence, f"{profile.name} skips {writes[0].name}", grace_seconds)
     is_only_mail = all(write.is_message and not is_job(write) for write in writes)
@@ -243,6 +264,26 @@ def _skipped_outside_writes(comparison: EffectComparison) -> list[Call]:
     return [write for write in untried if is_outside_write(write) and write.proxy not in history.trial.dependencies]
 
 
+def _follow_response(writes: list[Call], profile: RequestProfile) -> bool:
+    """Return whether each of some usual writes has become permanent only after the response in a normal send."""
+    later_keys = {write.key for write in profile.effect if write.seconds_after_response is not None}
+    return not profile.is_batch_job and all(call_key(write) in later_keys for write in writes)
+
+
+def _may_be_queued_again(history: History, knowledge: Knowledge) -> bool:
+    """Return whether a script may have handed over a job, and another one may have put it back after its failure.
+
+    This reads the whole trace. Such scripts have the name of the idle worker's polls, and may count as background.
+    """
+    failure = next((call for call in history.trace if call.fault_ids), None)
+    scripts = [
+        write
+        for write in stored_writes(history.trace)
+        if is_script(write) and write.digest not in knowledge.background.digests
+    ]
+    return failure is not None and bool(scripts) and scripts[0].id < failure.id < scripts[-1].id
+
+
 def _may_be_shown_later(comparison: EffectComparison, knowledge: Knowledge) -> bool:
     """Return whether a reading request may show that later work has failed, from a state that no call reveals.
 
@@ -266,22 +307,26 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     if evidence.waited_seconds >= 1:  # A shorter wait is no limit for work in the background.
         result += f" within {format_duration(evidence.waited_seconds)}"
     problem = None
+    reaction = _reaction_to_error(evidence)
+    tolerance = "If this write may be lost, accept the finding."
+    if evidence.follows_response:
+        tolerance = "If a retry comes later, or this write may be lost, accept the finding."
     match evidence.loss:
         case Loss.IGNORED_ERROR:
-            fix = (
-                f"{fixes.report_failure(name)} Use a 5xx status or an exit code other than 0, since the sender of a "
-                "webhook reads nothing else. If this write may be lost, accept the finding."
-            )
+            fix = f"Find where the code ignores the error from {name}. {reaction} {tolerance}"
             problem = Problem.IGNORED_WRITE_ERROR
         case Loss.FAILED_COMMIT:
             title = f"Success without a commit to {name}"
             result = "the transaction was not committed"
-            fix = "Let the request fail if COMMIT does."
+            fix = f"Do not ignore the error of COMMIT. {reaction}"
             problem = Problem.IGNORED_COMMIT_ERROR
         case Loss.ROLLED_BACK:
             title = f"Success without a commit to {name}"
             result = "COMMIT was answered with ROLLBACK"
-            fix = "Any error aborts a PostgreSQL transaction. Let it fail the request, or roll back to a savepoint."
+            fix = (
+                f"Any error aborts a PostgreSQL transaction. {reaction} If the failed call is optional, roll back to a "
+                "savepoint instead."
+            )
         case Loss.SKIPPED_OUTSIDE_WRITE:
             title = f"A failure of {name} loses {evidence.writes[0]}"
             fix = (
@@ -303,6 +348,15 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         fix=fix,
         problem=problem,
     )
+
+
+def _reaction_to_error(evidence: EffectMissing) -> str:
+    """Return what the code can do about a failed write, which depends on who is still waiting for it."""
+    if evidence.follows_response:
+        return "The response does not wait for this work, so try it again, or store that it has failed."
+    if evidence.outcome.status is None:
+        return "Exit with a code other than 0."
+    return "Answer with a 5xx status."
 
 
 CHECK = Check(

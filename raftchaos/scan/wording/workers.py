@@ -59,7 +59,7 @@ def job_fix(result: WorkerTrialResult, dependency: Dependency) -> list[str]:
     name = dependency.name
     sentences = [
         f"The jobs call {name}, but do not come from it. Let the queue retry a job that has failed, with a new "
-        "connection and for longer than an outage lasts, as with `autoretry_for` in Celery."
+        "connection and for longer than an outage lasts."
     ]
     if result.trial.fault in (WorkerFault.PAUSE, WorkerFault.HALF_OPEN):
         sentences.append(f"Give each call to {name} a timeout, so that a job fails instead of waiting forever.")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftchaos.proxy.results.calls import CallProtocol, ValueKind, WriteOperation
@@ -30,6 +30,11 @@ SEQUENCE_FIX: Final = "Let the database hand out the number, as a sequence does,
 _ATOMIC_UPDATE_FIX: Final = (
     "Let the database compute the new value, as in `SET n = n + 1`, or lock the row when you read it."
 )
+_INCREMENT_FIXES: Final[Mapping[str | None, str]] = {
+    CallProtocol.MONGODB: "Let the server compute the new value, with `$inc`.",
+    CallProtocol.REDIS: "Let the server compute the new value, as with `INCRBY` or `HINCRBY`.",
+}
+"""The counterparts of `_ATOMIC_UPDATE_FIX` for the servers that have neither SQL nor locks on rows."""
 _ROUTINE_INSERT_FIX: Final = (
     "In the trigger or the procedure, do not rely on a check before the insert. Let a unique constraint decide which "
     "copy adds the row."
@@ -49,6 +54,13 @@ _ROW_LOCK_FIX: Final = (
 _UNIQUE_CONSTRAINT_FIX: Final = (
     "Let a unique constraint decide which copy inserts the row, and answer its violation as you answer a duplicate. "
     "If the check allows several rows up to a limit, lock their parent before you read them instead."
+)
+_UNIQUE_DOCUMENT_FIX: Final = (
+    "Let a unique index decide which copy inserts the document, and answer its error as you answer a duplicate."
+)
+_STORED_TOTAL_FIX: Final = (
+    "The check counts or adds up documents, which does not keep out a new one. Keep the total in one document, change "
+    "it with an update whose filter has the limit, and go on only if that has matched."
 )
 _PARENT_LOCK_FIX: Final = (
     "The check counts or adds up rows, and no lock on those keeps out a new one. First lock the one row that they all "
@@ -77,8 +89,7 @@ _FILTER_FIX: Final = (
 )
 _UNIQUE_INDEX_FIX: Final = "If they check for a document that does not exist yet, let a unique index reject the second."
 _OPERATOR_FIX: Final = (
-    "In both requests, let the server change the field, as with `$push` or `$inc`, instead of writing back a changed "
-    "copy of it."
+    "In both requests, let the server change the field, as with `$push`, instead of writing back a changed copy of it."
 )
 _COUNTER_FIX: Final = (
     "Take the number from a counter, with one `findOneAndUpdate` and `$inc`, instead of computing it from a read."
@@ -195,21 +206,25 @@ def _fix_for_copies(evidence: Anomalies, dependency: Dependency) -> _Fix:
         first = evidence.anomalies[0]
         is_lost_number = first.kind is AnomalyKind.LOST_UPDATE and first.value_kind is not ValueKind.DOCUMENT
         if is_lost_number and not evidence.is_lost_edit:
-            return _ATOMIC_UPDATE_FIX, Problem.ATOMIC_UPDATE
+            protocol = dependency.protocol if first.quantity.dependency == dependency.name else None
+            return _INCREMENT_FIXES.get(protocol, _ATOMIC_UPDATE_FIX), Problem.ATOMIC_UPDATE
         if first.kind is AnomalyKind.DUPLICATE and first.quantity.measure is Measure.CALLS:
             return _OUTSIDE_CALL_FIX, Problem.IDEMPOTENCY_KEY
     if evidence.rejected_call is not None and any(map(is_server_error, evidence.outcomes)):
         return RETRY_FIX, None
     traits = traits_of(dependency.protocol)
+    is_mongodb = dependency.protocol == CallProtocol.MONGODB
     # Only a row that the request later updates or deletes is known to exist, and can be locked.
     if evidence.stale_operation in (WriteOperation.UPDATE, WriteOperation.DELETE):
         return (_ROW_LOCK_FIX, Problem.ROW_LOCK) if traits.is_sql else (_CONDITIONAL_WRITE_FIX, None)
     if evidence.anomalies and evidence.anomalies[0].kind is AnomalyKind.REPEATED_NUMBER:
-        return SEQUENCE_FIX, None
+        return (_COUNTER_FIX if is_mongodb else SEQUENCE_FIX), None
     if evidence.is_stale_total:
         return _fix_for_total(dependency.protocol)
     if evidence.stale_operation is WriteOperation.INSERT and traits.is_database:
-        return (RETRY_FIX, None) if evidence.rejected_call else (_UNIQUE_CONSTRAINT_FIX, Problem.UNIQUE_CONSTRAINT)
+        if evidence.rejected_call:
+            return RETRY_FIX, None
+        return (_UNIQUE_DOCUMENT_FIX if is_mongodb else _UNIQUE_CONSTRAINT_FIX), Problem.UNIQUE_CONSTRAINT
     return _CONDITIONAL_WRITE_FIX, None
 
 
@@ -221,16 +236,14 @@ def _fix_for_pair(evidence: Anomalies) -> _Fix:
     has_same_number = bool(anomalies) and anomalies[0].aspect is Aspect.DISTINCT_NUMBERS
     has_extra_row = bool(anomalies) and _is_extra_row(anomalies[0])
     is_lost_count = bool(anomalies) and all(map(_is_lost_count, anomalies))
+    if is_lost_count:
+        return _INCREMENT_FIXES.get(evidence.protocol, _ATOMIC_UPDATE_FIX), Problem.ATOMIC_UPDATE
     if evidence.protocol is CallProtocol.MONGODB:
         if has_same_number:
             return _COUNTER_FIX, None
-        if is_lost_count:
-            return _OPERATOR_FIX, Problem.ATOMIC_UPDATE
         if anomalies and anomalies[0].value_kind is ValueKind.DOCUMENT:
             return _OPERATOR_FIX, None
         return paragraph(_FILTER_FIX, _UNIQUE_INDEX_FIX if has_extra_row else ""), None
-    if is_lost_count:
-        return _ATOMIC_UPDATE_FIX, Problem.ATOMIC_UPDATE
     snapshot = _SNAPSHOT_FIX if evidence.protocol is CallProtocol.MYSQL else ""
     if has_same_number:
         return paragraph(SEQUENCE_FIX, _COMMON_ROW_FIX, snapshot), None
@@ -241,6 +254,8 @@ def _fix_for_pair(evidence: Anomalies) -> _Fix:
 
 def _fix_for_total(protocol: str | None) -> _Fix:
     """Return the fix for a stale sum or count. A unique constraint would only keep out a request with the same key."""
+    if protocol == CallProtocol.MONGODB:
+        return _STORED_TOTAL_FIX, None
     return paragraph(_PARENT_LOCK_FIX, _SNAPSHOT_FIX if protocol == CallProtocol.MYSQL else ""), Problem.ROW_LOCK
 
 

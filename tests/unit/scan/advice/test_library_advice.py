@@ -44,6 +44,21 @@ def test_every_problem_of_every_advice_has_a_sample() -> None:
     assert all(WEAK_CODE.search((SOURCES / sample.file).read_text()) for sample in samples)
 
 
+def test_the_text_for_a_problem_leaves_out_the_cures_of_the_others() -> None:
+    for advice in CATALOG.values():
+        assert set(advice.other_texts) <= set(advice.problems[1:])
+        if Problem.TIMEOUT in advice.problems:
+            assert "read-only" not in advice.text
+            assert set(advice.other_texts) == set(advice.problems[1:])
+
+    found = replace(
+        TIMEOUT, description=Description("", "", "", Problem.FAILOVER), details=stack("Python", "sqlalchemy")
+    )
+    (advised,) = with_advice([found], [Dependency(found.dependency, "postgresql")])
+    assert "is_disconnect" in advised.description.fix
+    assert "timeout" not in advised.description.fix
+
+
 def test_the_named_versions_are_the_pinned_ones() -> None:
     pins = {
         "Python": dict(line.split("==") for line in (PINS / "data-services.txt").read_text().split()),

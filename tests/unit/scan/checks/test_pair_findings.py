@@ -244,7 +244,7 @@ def same_number() -> Finding:
         (same_number, "mysql", None, ["sequence", "REPEATABLE READ"]),
         (same_number, "mongodb", None, ["findOneAndUpdate"]),
         (lost_sale, "mysql", Problem.ATOMIC_UPDATE, ["n + 1"]),
-        (lost_sale, "mongodb", Problem.ATOMIC_UPDATE, ["$push"]),
+        (lost_sale, "mongodb", Problem.ATOMIC_UPDATE, ["with `$inc`"]),
         (lost_text, "postgresql", Problem.ROW_LOCK, ["FOR UPDATE"]),
         (lost_item, "mongodb", None, ["$push"]),
     ],
@@ -255,7 +255,17 @@ def test_the_fix_suits_the_damage_and_the_database(
     finding = find()
     evidence = replace(finding.evidence, protocol=CallProtocol(protocol))
     description = PAIR_CHECK.describe(replace(finding, evidence=evidence), Dependency("db", protocol))
-    words = ("FOR UPDATE", "filter", "unique", "sequence", "findOneAndUpdate", "n + 1", "$push", "REPEATABLE READ")
+    words = (
+        "FOR UPDATE",
+        "filter",
+        "unique",
+        "sequence",
+        "findOneAndUpdate",
+        "n + 1",
+        "$push",
+        "with `$inc`",
+        "REPEATABLE READ",
+    )
     assert [each for each in words if each in description.fix] == advice
     assert description.problem is problem
 
