@@ -16,7 +16,7 @@ from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 from raftchaos.common import limits
-from raftchaos.common.network import redirect as rule_parts
+from raftchaos.common.network import nat as rule_parts
 from raftchaos.common.network.nat import NAT_PRIORITY, PROXY_SOCKET_MARK
 from raftchaos.common.system.users import User
 from raftchaos.faults.network import conntrack, netns, nftables, ruleset
