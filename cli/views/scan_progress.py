@@ -29,6 +29,7 @@ from raftchaos.reports.text import count_of, format_duration
 from raftchaos.scan.reports.findings import check_label, status_label
 from raftchaos.scan.results import progress
 from raftchaos.scan.wording.coverage import describe_destinations
+from raftchaos.scan.wording.refusals import describe_refusal
 from raftchaos.scan.wording.sentences import describe_damage, site_label
 from raftchaos.scan.wording.summary import describe_finding
 
@@ -171,13 +172,24 @@ class ScanDisplay:
                 self._show_trial(event)
             case progress.FindingConfirmed(finding, number):
                 self._print_finding(describe_finding(finding, number, self._accepted))
-            case progress.ServiceRestarting(restart):
-                self._show_restart(restart)
-            case progress.RateLimitReached():
-                self._show_rate_limit(event)
+            case progress.ServiceRestarting() | progress.RequestRefused() | progress.RateLimitReached():
+                self._show_obstacle(event)
             case progress.FlowFinishing(seconds):
                 self._trial = None
                 self._set_status("Finishing", f"The flow gets up to {format_duration(seconds)} to clean up")
+            case _:
+                assert_never(event)
+
+    def _show_obstacle(
+        self, event: progress.ServiceRestarting | progress.RequestRefused | progress.RateLimitReached
+    ) -> None:
+        match event:
+            case progress.ServiceRestarting(restart):
+                self._show_restart(restart)
+            case progress.RequestRefused(refusal):
+                self.print_line(one_line(describe_refusal(refusal)))
+            case progress.RateLimitReached():
+                self._show_rate_limit(event)
             case _:
                 assert_never(event)
 

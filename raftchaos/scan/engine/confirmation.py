@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from raftchaos.scan.checks.framework.check import CheckErrors, Judgment, Weakness
 from raftchaos.scan.engine.screening import Screening
 from raftchaos.scan.engine.trial_log import Cleared, Examined, Refutation, Seen, Suspected, TrialLog, fingerprint
-from raftchaos.scan.model.cases import AnyHistory, Gap
+from raftchaos.scan.model.cases import AnyHistory, Gap, RequestDropped
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.workloads.base import Workload
@@ -69,7 +69,11 @@ class Confirmation:
     async def explain(self, entry: Suspected) -> None:
         """Clear a suspicion if a run without faults does the same."""
         self._log.append(Examined(entry))
-        if (await self._workload.run_control(entry.history)).does_the_same:
+        try:
+            control = await self._workload.run_control(entry.history)
+        except RequestDropped:
+            return
+        if control.does_the_same:
             self._log.append(Cleared(entry.check, entry.trial, entry.reason.code, Refutation.SAME_WITHOUT_FAULTS))
 
     async def confirm(self, occurrences: Sequence[Seen]) -> None:
@@ -91,7 +95,11 @@ class Confirmation:
             return
         if self._is_refuted_by_normal_runs(occurrence):
             return
-        match await self._reproduce_within_limits(occurrence):
+        try:
+            reproduction = await self._reproduce_within_limits(occurrence)
+        except RequestDropped:
+            reproduction = _Reproduction.FAILED
+        match reproduction:
             case _Reproduction.CONFIRMED:
                 self._screening.confirm(check, history, occurrence.weakness)
             case _Reproduction.DELAYED:

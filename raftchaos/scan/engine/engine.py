@@ -174,7 +174,7 @@ class Engine:
     def _result_of(self, loop: TrialLoop, stopped_by: Gap | None, duration_seconds: float) -> ScanResult:
         context = self._context
         workload = loop.workload
-        open_suspects = {suspect.trial.key for suspect in trials_to_run_alone(loop.log.follow_up_entries)}
+        open_suspects = {suspect.trial.key for suspect in trials_to_run_alone(loop.open_entries())}
         conclusions = conclude(loop.log, open_suspects)
         unfinished = stopped_by or Gap.CANCELLED
         coverage = Coverage(loop.agenda.plans, conclusions, unfinished)
@@ -217,8 +217,6 @@ def _dependencies_in_use(cases: Iterable[Case]) -> set[str]:
 def _join(first: ScanResult, second: ScanResult) -> ScanResult:
     """Return the result of the requests together with that of the deployment."""
     findings = sorted((*first.findings, *second.findings), key=lambda finding: severity_rank(finding.severity))
-    # A restart may rightly end a session that the user has passed in a header. That leaves only these cases untested.
-    is_mere_gap = second.stopped_by is Gap.REQUEST_REJECTED and not second.is_replay
     return replace(
         first,
         findings=tuple(findings),
@@ -230,8 +228,9 @@ def _join(first: ScanResult, second: ScanResult) -> ScanResult:
         is_replay=second.is_replay,
         has_replayed_finding=second.has_replayed_finding,
         restarts=second.restarts,
+        refusals=second.refusals,
         trials=first.trials + second.trials,
         duration_seconds=first.duration_seconds + second.duration_seconds,
         missing_seconds=first.missing_seconds + second.missing_seconds,
-        stopped_by=main_ending(first.stopped_by, None if is_mere_gap else second.stopped_by),
+        stopped_by=main_ending(first.stopped_by, second.stopped_by),
     )

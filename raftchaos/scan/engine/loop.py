@@ -39,8 +39,8 @@ from raftchaos.scan.engine.suspects import (
     UnexplainedSuspicion,
     choose_suspect,
 )
-from raftchaos.scan.engine.trial_log import Confirmed, NeedsOwnRun, RanAlone, TrialLog, conclude
-from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, Gap, ScanStopped
+from raftchaos.scan.engine.trial_log import Confirmed, FollowUpEntry, NeedsOwnRun, RanAlone, TrialLog, conclude
+from raftchaos.scan.model.cases import AnyHistory, AnyTrial, Exemption, Gap, RequestDropped, ScanStopped
 from raftchaos.scan.procedures import events
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.recording.entries import Occasion
@@ -179,7 +179,8 @@ class TrialLoop:
         self._follow_up_count_before_batch = len(self.log.follow_up_entries)
         async with self._skipping_refused_faults():
             if any(map(self.needs_run, batch)):
-                await self.workload.run(batch, is_suspect=suspect is not None)
+                with contextlib.suppress(RequestDropped):  # The trials stay pending, and `needs_run` sorts them out.
+                    await self.workload.run(batch, is_suspect=suspect is not None)
         self.screening.end_batch()
         self.progress.end_batch()
         await self.workload.check_health(None if suspect is None else suspect.malfunction)
@@ -255,10 +256,18 @@ class TrialLoop:
 
     # ---- Confirming
 
+    def open_entries(self) -> list[FollowUpEntry]:
+        """Return the log's follow-up entries, without the malfunctions whose cause no further run can show."""
+        return [
+            entry
+            for entry in self.log.follow_up_entries
+            if not (isinstance(entry, events.Malfunction) and self.workload.has_dropped(entry.subject))
+        ]
+
     def _next_suspect(self) -> Suspect | None:
         is_time_short = self._context.remaining_seconds < _FINAL_BUDGET_SHARE * self._context.budget_seconds
         includes_minor = not self._postpones_minor_weaknesses or is_time_short or self.workload.has_verification
-        return choose_suspect(self.log.follow_up_entries, includes_minor=includes_minor)
+        return choose_suspect(self.open_entries(), includes_minor=includes_minor)
 
     async def _examine_suspects(self) -> bool:
         """Give each suspect its runs, and announce the new findings. Return whether there was any suspect."""

@@ -113,6 +113,12 @@ class Recovery:
         return self.exit_code is None and self.last_failure is not None and self.last_failure.is_rate_limited
 
     @property
+    def is_refused(self) -> bool:
+        """Whether the service still runs, and has kept blaming the client, as for an expired token or a full quota."""
+        keeps_failing = not self.succeeds and self.exit_code is None
+        return keeps_failing and self.last_failure is not None and self.last_failure.blames_client
+
+    @property
     def is_complete(self) -> bool:
         """Whether the request itself works as before. Work in the background may still have stopped."""
         lacks_calls = self.deviations.lacks(CallOrigin.REQUEST, CallOrigin.CONNECTION)

@@ -96,7 +96,7 @@ class Gap(StrEnum):
     STORED_DAMAGE = "stored_damage"
     """A request does not work as before even after a restart, so the cause is outside the service's process."""
     REQUEST_REJECTED = "request_rejected"
-    """The service keeps answering with 4xx, and no restart has shown that a fault is the cause."""
+    """The service keeps refusing a request, and no restart has helped. As an ending, it concerns all requests."""
     UNEXPLAINED_DAMAGE = "unexplained_damage"
     """The service exited or stayed broken at some point, but no trial did that again."""
     BATCH_JOB_FAILS = "batch_job_fails"
@@ -363,3 +363,10 @@ class ScanStopped(Exception):
     def __init__(self, reason: Gap) -> None:
         super().__init__(reason)
         self.reason = reason
+
+
+class RequestDropped(ScanStopped):
+    """The work in progress needs a request that the service refuses for good. The other trials can still run."""
+
+    def __init__(self) -> None:
+        super().__init__(Gap.REQUEST_REJECTED)

@@ -71,6 +71,17 @@ class Outcome(Record, frozen=True, dict=True):
         outcome.__dict__["content"] = content
         return outcome
 
+    @cached_property
+    def message(self) -> str:
+        """The service's own words for a refusal, if any. They may hold secrets, so this is not a field either."""
+        return ""
+
+    def with_message(self, message: str) -> Outcome:
+        """Return a copy that has this message."""
+        outcome = replace(self)
+        outcome.__dict__["message"] = message
+        return outcome
+
     def with_client_failure(self, failure: ClientFailure) -> Outcome:
         """Return a copy after which the client has failed."""
         return replace(self, client_failure=failure).with_content(self.content)

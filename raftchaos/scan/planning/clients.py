@@ -77,7 +77,9 @@ class ClientTrials:
             for item in plan(profile, call, self._knowledge):
                 if isinstance(item, Trial) and _kind_of(item, call) == kind:
                     chosen.add(item.key)
-                    if (check, item.key) not in self._undecided or len(chosen) == _MAX_ATTEMPTS:
+                    if self._knowledge.needs_dropped_request(item) and item.key not in self._knowledge.past:
+                        continue  # It stays a gap, and the next request takes over.
+                    if (check, item.key) not in self._undecided or len(chosen) >= _MAX_ATTEMPTS:
                         return chosen
         return chosen
 

@@ -43,6 +43,7 @@ def plan_trials(knowledge: Knowledge, dependencies: Sequence[str]) -> dict[Site,
     profiles = knowledge.working_profiles
     if not profiles:
         return {}
+    available = knowledge.available_profiles or profiles
     plans: dict[Site, DeploymentTrial | Exemption] = {}
     for endpoint in _named(profiles, _READINESS_NAMES) or _named(profiles, _HEALTH_NAMES):
         for dependency in dependencies:
@@ -51,7 +52,7 @@ def plan_trials(knowledge: Knowledge, dependencies: Sequence[str]) -> dict[Site,
     for dependency in dependencies:
         site = Site(dependency=dependency, event=DeploymentEvent.START)
         simplest = min(
-            profiles,
+            available,
             key=lambda profile: (
                 profile.may_use(dependency),
                 not profile.is_concurrent,
@@ -66,7 +67,7 @@ def plan_trials(knowledge: Knowledge, dependencies: Sequence[str]) -> dict[Site,
             plans[site] = DeploymentTrial(site, profile.name)
     site = Site(event=DeploymentEvent.STOP)
     plans[site] = _NO_CALL_TO_HOLD
-    if candidates := [profile for profile in profiles if _calls_to_hold(profile)]:
+    if candidates := list(filter(_calls_to_hold, available)) or list(filter(_calls_to_hold, profiles)):
         # The calls after the held one show whether the service closes its clients too early.
         longest = max(candidates, key=lambda profile: (bool(_required_calls(profile, knowledge)), len(profile.calls)))
         plans[site] = DeploymentTrial(site, longest.name)
@@ -92,7 +93,7 @@ def _plan_readiness(site: Site, knowledge: Knowledge) -> DeploymentTrial | Exemp
     if criticality is Criticality.UNKNOWN:
         return _PARTLY_NEEDED
     users = [profile for profile in _working_requests(knowledge) if profile.may_use(site.dependency)]
-    user = max(users, key=lambda profile: profile.is_concurrent)
+    user = max(users, key=lambda profile: (profile.name not in knowledge.dropped_requests, profile.is_concurrent))
     return DeploymentTrial(site, user.name, criticality)
 
 

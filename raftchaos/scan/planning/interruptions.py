@@ -82,7 +82,8 @@ def late_reply(profile: RequestProfile, statement: Call) -> Trial:
 
 def readers_of(dependency: str, knowledge: Knowledge) -> tuple[str, ...]:
     """Return the names of the reading requests that call a dependency."""
-    return tuple(other.name for other in knowledge.working_profiles if not other.writes and other.calls_to(dependency))
+    profiles = knowledge.available_profiles
+    return tuple(other.name for other in profiles if not other.writes and other.calls_to(dependency))
 
 
 def read_back(failure: Trial, readers: tuple[str, ...]) -> Trial:

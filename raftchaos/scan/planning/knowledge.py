@@ -39,6 +39,7 @@ from raftchaos.scan.planning.observations import (
     BackgroundWork,
     ColdStart,
     ControlSend,
+    DroppedRequests,
     IdleTraffic,
     NormalSends,
     Observation,
@@ -93,6 +94,8 @@ class Knowledge:
     """The attempts at a serial run of each pair."""
     held_call_trials: list[PastTrial] = field(default_factory=list)
     """The past trials in which a single call got no reply."""
+    dropped_requests: set[str] = field(default_factory=set)
+    """The requests that are no longer sent. They keep their profiles, so that their sites still count."""
     on_observation: Callable[[Observation], None] | None = None
     """Receives each observation, in order to record it."""
     _baselines: dict[str, CopyBaseline] = field(default_factory=dict)
@@ -107,6 +110,25 @@ class Knowledge:
     def working_profiles(self) -> list[RequestProfile]:
         """The profiles of the requests that succeed without faults. Only these are scanned."""
         return [profile for profile in self.profiles.values() if profile.outcome.is_good]
+
+    @property
+    def available_profiles(self) -> list[RequestProfile]:
+        """The profiles of the working requests that have not been dropped, and so can still be sent."""
+        return [profile for profile in self.working_profiles if profile.name not in self.dropped_requests]
+
+    def needs_dropped_request(self, trial: Trial) -> bool:
+        """Return whether a trial can no longer run, because the service refuses one of the requests that it sends."""
+        if not self.dropped_requests:
+            return False
+        if trial.procedure is ProcedureName.IDLE:  # It sends whichever requests are left.
+            return not self.available_profiles
+        names = set(trial.requests)
+        flow = self.profiles[trial.request].flow
+        if flow is not None and (
+            trial.is_repetition or trial.pair is not None
+        ):  # Even a standalone copy needs it then.
+            names.update(profile.name for profile in self.working_profiles if profile.flow == flow)
+        return not names.isdisjoint(self.dropped_requests)
 
     @cached_property
     def classifier(self) -> Classifier:
@@ -154,6 +176,9 @@ class Knowledge:
                 self._add_serial_run(history)
             case SerialPair(history=history) if history.trial.pair is not None:
                 self.pair_runs.setdefault(history.trial.pair, []).append(history)
+            case DroppedRequests(names=names):
+                self.dropped_requests.update(names)
+                self._independent_profiles.clear()
             case History() if observation.trial.is_repetition:
                 self._note_optional_writes(self.attributed(observation))
             case History():
@@ -228,7 +253,8 @@ class Knowledge:
     def independent_of(self, dependency: str) -> list[RequestProfile]:
         """Return the standalone requests that do not use a dependency, beginning with those without any call."""
         if dependency not in self._independent_profiles:
-            profiles = (each for each in self.working_profiles if each.is_concurrent and not each.may_use(dependency))
+            standalone = (profile for profile in self.available_profiles if profile.is_concurrent)
+            profiles = (profile for profile in standalone if not profile.may_use(dependency))
             self._independent_profiles[dependency] = sorted(profiles, key=lambda each: (bool(each.calls), each.writes))
         return self._independent_profiles[dependency]
 
@@ -240,9 +266,10 @@ class Knowledge:
         return [step for step in steps if step.flow == profile.flow]
 
     def first_user(self, dependency: str) -> RequestProfile | None:
-        """Return the first request that always calls a dependency, if possible a standalone one."""
-        standalone = (profile for profile in self.working_profiles if profile.is_concurrent)
-        profiles = itertools.chain(standalone, self.working_profiles)
+        """Return the first request that always calls a dependency, if possible an available and standalone one."""
+        available = self.available_profiles
+        standalone = (profile for profile in available if profile.is_concurrent)
+        profiles = itertools.chain(standalone, available, self.working_profiles)
         return next((profile for profile in profiles if profile.calls_to(dependency)), None)
 
     def remember(self, history: History) -> None:

@@ -71,5 +71,22 @@ class SerialPair:
     history: History
 
 
-Observation = IdleTraffic | NormalSends | ColdStart | BackgroundWork | ControlSend | SerialCopies | SerialPair | History
+@dataclass(frozen=True)
+class DroppedRequests:
+    """Requests that had worked, and that the service now refuses for good."""
+
+    names: tuple[str, ...]
+
+
+Observation = (
+    IdleTraffic
+    | NormalSends
+    | ColdStart
+    | BackgroundWork
+    | ControlSend
+    | SerialCopies
+    | SerialPair
+    | DroppedRequests
+    | History
+)
 """Anything that changes the knowledge of a scan. A `History` is that of a trial which has taken effect."""

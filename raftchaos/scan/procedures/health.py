@@ -8,11 +8,14 @@ A success is no recovery if it has another status than usual *and* lacks usual c
 cache. If a restart does not help, the cause is stored, and the weakness cannot be reproduced. An empty queue looks the
 same, so it counts as damage only if the request stops between two writes to one place, as between taking and releasing
 a lock. Otherwise the scan continues with the request as it is now.
+
+A request that is still refused after a restart, or without the possibility of one, is dropped (`refusals`).
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -27,7 +30,7 @@ from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model.accepted_entries import FindingScope
-from raftchaos.scan.model.cases import Gap, ScanStopped
+from raftchaos.scan.model.cases import Gap, RequestDropped, ScanStopped
 from raftchaos.scan.model.content import Content
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import RequestKind, RequestProfile, call_key
@@ -39,6 +42,7 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.known_damage import FailingRequest, ServiceFailure
 from raftchaos.scan.procedures.recovery_watch import RecoveryWatch, background_keys, requests_without_later_work
+from raftchaos.scan.procedures.refusals import Refusals
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.proxies.tracer import Tracer, now
 from raftchaos.scan.results.progress import ScanEvent, ServiceRestarting
@@ -70,12 +74,14 @@ class Health:
         service: Target | None,
         tracer: Tracer,
         knowledge: Knowledge,
+        refusals: Refusals,
         on_event: Callable[[ScanEvent], None],
     ) -> None:
         self._requests = requests
         self._service = service
         self._tracer = tracer
         self._knowledge = knowledge
+        self.refusals = refusals
         self._on_event = on_event
         self._faulted_dependencies: dict[str, set[str]] = {}
         """For each request that has not succeeded since the last fault, the dependencies that have had faults."""
@@ -103,13 +109,20 @@ class Health:
         self.restart_count = 0
         self._last_request = ""
         self._last_recovery = Recovery()
-        self.service_failures: set[ServiceFailure] = set()
-        """The exits of the service, and the times at which a request has kept failing."""
+        self._service_failures: set[ServiceFailure] = set()
+        self._open_refusals: dict[str, set[ServiceFailure]] = {}
+        """The failures of each request that is being refused. They do not count as damage if it is dropped."""
+        self._last_recoveries_of_dropped: dict[str, Recovery] = {}
         self.failing_request: FailingRequest | None = None
         self.has_stored_damage = False
         """Whether a request has stayed broken through a restart, so that another one is of no use."""
         self.fatal_dependencies: dict[str, set[FindingScope]] = {}
         """The dependencies from whose faults the service is known not to recover, with the scopes of those findings."""
+
+    @property
+    def service_failures(self) -> set[ServiceFailure]:
+        """The exits of the service, and the times at which a request has kept failing."""
+        return self._service_failures.union(*self._open_refusals.values())
 
     @property
     def _is_batch_job(self) -> bool:
@@ -159,13 +172,26 @@ class Health:
 
     def has_later_work(self, name: str) -> bool:
         """Return whether a request is still expected to cause its usual later work, if it has any."""
-        return name not in self._without_later_work and name not in self._changed_requests
+        return not (name in self._without_later_work or name in self._changed_requests or self.is_dropped(name))
+
+    def is_dropped(self, name: str) -> bool:
+        """Return whether a request is no longer sent, because the service refuses it or its flow for good."""
+        return name in self._knowledge.dropped_requests
+
+    def has_outlasted_restart(self, name: str, outcome: Outcome | None) -> bool:
+        """Return whether an outcome of a request is the refusal for which it was dropped after a restart."""
+        final = self._last_recoveries_of_dropped.get(name)
+        if outcome is None or final is None or final.last_failure is None:
+            return False
+        return final.survives_restart and outcome.blames_client and outcome.status == final.last_failure.status
 
     def exit_code(self) -> int | None:
         return None if self._service is None else self._service.exit_code()
 
     async def recover(self, name: str) -> Recovery:
         """Send a request, right after the faults of its trial, until it works as it did before or the time is up."""
+        if self.is_dropped(name):
+            return self._last_recoveries_of_dropped[name]
         return await self._probe(name, self._recovery_seconds(name), _GOOD_RESPONSES_AFTER_FAULT)
 
     def has_excused_slow_recovery(self, name: str, recovery: Recovery) -> bool:
@@ -177,7 +203,7 @@ class Health:
 
     async def find_damage(self, names: Iterable[str]) -> tuple[str, Recovery] | None:
         """Return the first of these requests that the faults of other requests have left broken, if any."""
-        for name in names:
+        for name in itertools.filterfalse(self.is_dropped, names):
             if not self.is_broken and (name in self._faulted_dependencies or self.exit_code() is not None):
                 recovery = await self._probe(name, self._recovery_seconds(name), 1)
                 if not recovery.is_complete:
@@ -185,13 +211,20 @@ class Health:
         return None
 
     async def ensure(self, names: Iterable[str], *, needs_later_work: bool = True) -> None:
-        """Make sure that these requests work, by a restart if necessary. Raise `ScanStopped` if that fails.
+        """Make sure that these requests work, by a restart if necessary.
 
         Args:
             needs_later_work: Whether a restart is also necessary if only the work after a response has stopped.
+
+        Raises:
+            RequestDropped: The service refuses one of them for good.
+            ScanStopped: The service stays broken.
         """
         names = list(names)
         await self.find_damage(names)
+        while self.is_broken and self._is_refused and not self._may_restart:
+            await self._drop_refused_request(survives_restart=False)
+            await self.find_damage(names)
         if self.is_broken:
             await self._restart_because(_as_reason(self._last_request, self._last_recovery), names)
         elif needs_later_work and self.stopped_work:
@@ -199,6 +232,8 @@ class Health:
             await self._restart_because(NeededRestart(deviations=stopped_work), names)
             if all(map(self.has_later_work, requests_without_later_work(stopped_work))):
                 self._restarted_work = structs.replace(stopped_work, is_cured_by_restart=True)
+        if any(map(self.is_dropped, names)):
+            raise RequestDropped
 
     def take_restarted_work(self) -> Deviations:
         """Return the work that a restart in `ensure` has brought back since the previous call."""
@@ -242,8 +277,10 @@ class Health:
         self.needed_restarts.append(reason)
         self._on_event(ServiceRestarting(reason))
         self._tracer.rate_limit.is_only_remedy = True
+        # Only right after the restart can a refusal be told from the damage of a further fault.
+        refused = [self._last_request] if self._is_refused else []
         await self.restart()
-        await self.wait_for_start(dict.fromkeys([*requests_without_later_work(reason.deviations), *names]))
+        await self.wait_for_start(dict.fromkeys([*refused, *requests_without_later_work(reason.deviations), *names]))
 
     @property
     def can_restart(self) -> bool:
@@ -301,8 +338,8 @@ class Health:
         self._faulted_dependencies = {profile.name: set() for profile in self._knowledge.working_profiles}
 
     async def wait_for_start(self, names: Iterable[str]) -> None:
-        """Wait until these requests work after a restart, or raise `ScanStopped`."""
-        for name in names:
+        """Wait until these requests work after a restart, and drop those that stay refused. Raises `ScanStopped`."""
+        for name in itertools.filterfalse(self.is_dropped, names):
             await self._requests[name].prepare()
             recovery = await self._probe(name, self._knowledge.settings.startup_seconds, 1)
             if recovery.deviations.lacks(CallOrigin.REQUEST) and recovery.deviations.lock_dependency is None:
@@ -311,20 +348,32 @@ class Health:
             elif recovery.deviations.lacks(CallOrigin.LATER_WORK):
                 self._without_later_work.add(name)
                 self.stopped_work = Deviations()
+            elif self._is_refused:
+                await self._drop_refused_request(survives_restart=True)
             elif not recovery.is_complete:
                 reason = self._why_broken()
                 self.has_stored_damage = reason is Gap.STORED_DAMAGE
                 raise ScanStopped(reason)
+
+    @property
+    def _is_refused(self) -> bool:
+        """Whether the service has kept refusing the request that was probed last."""
+        return self._last_recovery.is_refused and not self.is_dropped(self._last_request)
+
+    async def _drop_refused_request(self, *, survives_restart: bool) -> None:
+        recovery = replace(self._last_recovery, survives_restart=survives_restart)
+        assert recovery.last_failure is not None, "a refusal is a failure"
+        self._open_refusals.pop(self._last_request, None)
+        self.is_broken = False
+        for name in await self.refusals.drop(self._last_request, recovery.last_failure):
+            self._last_recoveries_of_dropped[name] = recovery
+            self._open_refusals.pop(name, None)
 
     def _why_broken(self) -> Gap:
         """Return the reason to end the scan if the service stays as it was last seen."""
         if self._is_batch_job:
             return Gap.BATCH_JOB_FAILS
         recovery = self._last_recovery
-        keeps_failing = not recovery.succeeds and recovery.exit_code is None
-        # An expired token, or a stock that the scan has used up, looks the same as damage.
-        if keeps_failing and recovery.last_failure is not None and recovery.last_failure.blames_client:
-            return Gap.REQUEST_REJECTED
         is_new_process = self._may_restart and recovery.exit_code is None
         # A new process whose calls all get replies is held up by what is stored, and not by a server that is down.
         calls = self._tracer.calls_since(now() - recovery.seconds)
@@ -438,6 +487,8 @@ class Health:
     def _note_recovery(self, name: str, recovery: Recovery) -> None:
         self._last_request = name
         self._last_recovery = recovery
+        if recovery.succeeds:
+            self._service_failures.update(self._open_refusals.pop(name, ()))
         if not (self._is_batch_job or recovery.is_rate_limited):
             self._note_service_failure(name, recovery)
         if recovery.deviations.lacks(CallOrigin.REQUEST) and self._service is None:
@@ -457,7 +508,8 @@ class Health:
         if has_exited or not recovery.succeeds:
             # An exit may follow its cause after the request has worked again.
             causes = self._dependencies_since_start if has_exited else self._faulted_dependencies.get(name, set())
-            self.service_failures.add(ServiceFailure(has_exited, frozenset(causes | self._latest_dependencies)))
+            failures = self._open_refusals.setdefault(name, set()) if recovery.is_refused else self._service_failures
+            failures.add(ServiceFailure(has_exited, frozenset(causes | self._latest_dependencies)))
 
     async def _send(self, profile: RequestProfile, timeout: float) -> Outcome:
         response = await send_once(self._tracer, self._requests[profile.name], timeout)

@@ -15,7 +15,7 @@ from typing import Final
 from raftchaos.scan.history.deviations import Deviations
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History, Recovery
-from raftchaos.scan.model.cases import Gap, ScanStopped
+from raftchaos.scan.model.cases import Gap, RequestDropped, ScanStopped
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.known_results import KnownResults
 from raftchaos.scan.procedures.background_watch import BackgroundWatch
@@ -104,7 +104,7 @@ class HealthCheck:
 
     async def check_after_outage(self, dependency: str) -> None:
         """Send the requests that are cheap, and one whose later work needs a dependency that has just had a fault."""
-        profiles = self._knowledge.working_profiles
+        profiles = self._knowledge.available_profiles
         names = [profile.name for profile in profiles if profile.is_concurrent]
         for profile in profiles:
             if profile.may_use(dependency) and LaterWork.with_quick_jobs(profile).writes:
@@ -188,7 +188,7 @@ class HealthCheck:
             yield
         except ScanStopped as stop:
             latest = self.latest_history
-            if stop.reason is not Gap.REQUEST_REJECTED and latest is not None and self._has_broken_service(latest):
+            if not isinstance(stop, RequestDropped) and latest is not None and self._has_broken_service(latest):
                 recovery = replace(latest.recovery, survives_restart=stop.reason is Gap.STORED_DAMAGE)
                 await self._service.listener.report(
                     NoticedLater(replace(latest, recovery=recovery), can_be_repeated=False)
@@ -198,4 +198,5 @@ class HealthCheck:
     def _has_broken_service(self, history: History) -> bool:
         """Return whether a request is broken after a trial, and has worked since anything else could have broken it."""
         name = history.recovery.damaged_request or history.trial.request
-        return not history.recovery.is_complete and self._health.has_worked_since_learning(name)
+        is_broken = not history.recovery.is_complete and not self._health.is_dropped(name)
+        return is_broken and self._health.has_worked_since_learning(name)

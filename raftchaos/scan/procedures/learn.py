@@ -312,7 +312,7 @@ async def learn_cold_start(
     requests: Mapping[str, ScanRequest], tracer: Tracer, knowledge: Knowledge, health: Health, warm_up: WarmUp
 ) -> None:
     """Restart the service to see which of its occasional calls that brings about."""
-    profiles = knowledge.working_profiles
+    profiles = knowledge.available_profiles
     restarted_at = now()
     await health.restart()
     await tracer.watch(warm_up.boot_seconds)

@@ -207,7 +207,7 @@ class RecoveryWatch:
 
     def simple_requests(self) -> list[RequestProfile]:
         """Return the requests with the fewest calls, since those are most likely to be answered from memory."""
-        profiles = sorted(self._knowledge.working_profiles, key=lambda profile: (profile.writes, len(profile.calls)))
+        profiles = sorted(self._knowledge.available_profiles, key=lambda profile: (profile.writes, len(profile.calls)))
         # A step costs a run of its flow, and its responses show other data each time.
         profiles = [profile for profile in profiles if profile.is_concurrent] or profiles[:1]
         return profiles[:_MAX_SIMPLE_REQUESTS]

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import RequestDropped
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.trials import Pair, Preparation, Trial
 from raftchaos.scan.planning.paths import follows_path, path_shows_health
@@ -40,6 +41,8 @@ class TrialRunner:
             grace_seconds: How long the service is left alone between the faults and the recovery.
             may_resend: See `Procedure.finish`.
         """
+        if any(map(self._knowledge.needs_dropped_request, trials)):
+            raise RequestDropped
         procedure = self.procedure_of(trials[0])
         await procedure.prepare(trials, grace_seconds)
         histories = await self.attempt(trials, grace_seconds)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 from collections import defaultdict
 from dataclasses import dataclass, field
@@ -10,7 +11,7 @@ from typing import Final
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.databases.reader import RowReader
 from raftchaos.scan.history.deviations import Verification
-from raftchaos.scan.model.cases import Gap, ScanStopped, Site
+from raftchaos.scan.model.cases import Gap, RequestDropped, ScanStopped, Site
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.trials import Trial
@@ -99,7 +100,12 @@ class ScannedService:
         if self.verifier is None:
             return None
         try:
-            await self.ensure_working(*names, needs_later_work=needs_later_work)
+            available = itertools.filterfalse(self.health.is_dropped, names)
+            await self.ensure_working(*available, needs_later_work=needs_later_work)
+        except RequestDropped:
+            # The verification may fail for the same reason. That is no finding, neither now nor in the next trial.
+            await self.verifier.verify()
+            return None
         except ScanStopped:  # The latest trial must still be judged. The next one raises it again.
             return None
         return await self.verifier.verify()

@@ -68,6 +68,7 @@ ENTRY_TYPES: Final[dict[str, type]] = {
     "control_send": observations.ControlSend,
     "serial_copies": observations.SerialCopies,
     "serial_pair": observations.SerialPair,
+    "dropped_requests": observations.DroppedRequests,
     "request_history": History,
     "worker_history": WorkerTrialResult,
     "deployment_history": DeploymentHistory,

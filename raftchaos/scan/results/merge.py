@@ -69,6 +69,7 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
         left_records=add_up(entry for result in results for entry in result.left_records),
         row_comparison=merge_comparisons([result.row_comparison for result in results if result.row_comparison]),
         restarts=tuple(restart for result in results for restart in result.restarts),
+        refusals=_distinct((result.refusals for result in results), lambda refusal: refusal.requests),
         trials=sum(result.trials for result in results),
         duration_seconds=max(result.duration_seconds for result in results),
         missing_seconds=max(result.missing_seconds for result in results),

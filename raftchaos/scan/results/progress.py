@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raftchaos.scan.model.cases import Site
-from raftchaos.scan.results.scan_result import Dependency, Finding, NeededRestart, ScannedRequest
+from raftchaos.scan.results.scan_result import Dependency, Finding, NeededRestart, Refusal, ScannedRequest
 
 
 @dataclass(frozen=True)
@@ -98,6 +98,13 @@ class ServiceRestarting:
 
 
 @dataclass(frozen=True)
+class RequestRefused:
+    """The service keeps refusing a request, and the scan drops it."""
+
+    refusal: Refusal
+
+
+@dataclass(frozen=True)
 class RateLimitReached:
     """A request has got status 429, and the scan waits before it sends it again."""
 
@@ -133,6 +140,7 @@ ScanEvent = (
     | TrialStarted
     | FindingConfirmed
     | ServiceRestarting
+    | RequestRefused
     | RateLimitReached
     | FlowFinishing
     | WorkerMeasured

@@ -339,6 +339,22 @@ class NeededRestart(Record, frozen=True, kw_only=True):
     """The request that kept failing, and its last outcome."""
 
 
+class Refusal(Record, frozen=True, kw_only=True):
+    """The response with which the service kept refusing a request that had worked, so that the scan has dropped it."""
+
+    request: Text
+    outcome: Outcome
+    message: Text = ""
+    """The service's own words, as one short line without secrets. It is empty if the response has none."""
+    other_requests: Texts = ()
+    """The requests that were dropped with it, because they got the same response, or belong to a refused flow."""
+
+    @property
+    def requests(self) -> tuple[str, ...]:
+        """The names of all dropped requests."""
+        return (self.request, *self.other_requests)
+
+
 class Subject(StrEnum):
     """The subject of a group of cases. The first two are the checks of those names."""
 
@@ -416,6 +432,8 @@ class ScanResult(Record, frozen=True):
     """For each SQL or MongoDB dependency of a service or a batch job, whether its rows were read."""
     restarts: tuple[NeededRestart, ...] = ()
     """The restarts that the scan needed in order to go on, whether or not a finding explains them."""
+    refusals: tuple[Refusal, ...] = ()
+    """The responses because of which the scan has dropped requests."""
     has_unfinished_flow: bool = False
     """Whether the last run of a flow could not finish its clean-up."""
     changed_records: tuple[ChangedRecord, ...] = ()

@@ -246,6 +246,9 @@ def _incomplete_parts(result: ScanResult) -> Iterator[Reason]:
         kind = ReasonKind.SUSPICIOUS if kind_of_gap(ending) is GapKind.SUSPICIOUS else ReasonKind.UNTESTED
         reason = _untested(ending, "", Requirement.COMPLETE_SCAN, kind)
         yield replace(reason, name=None) if ending in BROKEN_SERVICE_ENDINGS else reason
+    # Even if all trials of a request have passed, one of them may have stored the reason for its refusal.
+    for name in dict.fromkeys(name for refusal in result.refusals for name in refusal.requests):
+        yield replace(_untested(Gap.REQUEST_REJECTED, name, Requirement.EVERY_REQUEST), site=Site(name))
     for number in result.missing_shards:
         yield _untested(Gap.SHARD_MISSING, f"shard {number}", Requirement.COMPLETE_SCAN)
     for dependency in result.missed_dependencies:

@@ -42,6 +42,7 @@ from raftchaos.scan.wording.databases import summarize_databases
 from raftchaos.scan.wording.ending import advise_on_time, describe_ending, summarize
 from raftchaos.scan.wording.left_behind import describe_left_behind
 from raftchaos.scan.wording.reasons import describe_demands, report_reasons
+from raftchaos.scan.wording.refusals import describe_refusal
 from raftchaos.scan.wording.sentences import UNFINISHED_FLOW, describe_damage, format_times, paragraph, request_label
 from raftchaos.scan.wording.workers import trial_table
 
@@ -87,7 +88,7 @@ def build_scan_report(
         reasons=reasons,
         matrix=dependency_matrix(ScanResult() if result.is_replay else result),
         trials=trial_table(result),
-        not_tested=(*describe_gaps(result), *describe_limits(result)),
+        not_tested=(*map(describe_refusal, result.refusals), *describe_gaps(result), *describe_limits(result)),
         untouched_destinations=describe_destinations(result.untouched_destinations),
         left_behind=describe_left_behind(result.changed_records, result.left_records, result.row_comparison),
         absent_findings=tuple(entry.as_reported() for entry in absent),

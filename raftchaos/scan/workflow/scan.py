@@ -214,7 +214,9 @@ class Scan:
         trace_session = SqliteSession(trace_session, environment.sqlite_databases, lambda: bool(session.end_error))
         service = await self._startup.start(flows)
         requests = self._needed_requests(service)
-        service = dataclasses.replace(service, requests=requests, verifier=self._verifier, rows=environment.rows)
+        service = dataclasses.replace(
+            service, requests=requests, verifier=self._verifier, rows=environment.rows, secrets=environment.secrets
+        )
         if self.source is not None:
             self._preparation_seconds = self.source.elapsed_seconds
         settings = dataclasses.replace(

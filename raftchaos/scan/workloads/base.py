@@ -146,7 +146,11 @@ class EvidenceSource(ABC, Generic[HistoryT]):
 
 
 class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
-    """The work that a target does during a scan. Any asynchronous method may raise `ScanStopped`."""
+    """The work that a target does during a scan.
+
+    Any asynchronous method may raise `ScanStopped`. Those that run a trial may raise `RequestDropped`, after which the
+    planner gives a reason to skip each trial that needs the request.
+    """
 
     tracer: Tracer
     """The connection to the proxies. The engine reverts its faults at the end."""
@@ -181,6 +185,10 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
             earlier: The malfunction of which the latest trial is suspected.
             is_final: Whether no trial is left, so that the check should be thorough.
         """
+
+    def has_dropped(self, subject: Hashable) -> bool:
+        """Return whether the subject of a malfunction has been given up, so that no trial can show it again."""
+        return False
 
     @abstractmethod
     def judge(self, check: CheckT, history: HistoryT) -> Judgment:

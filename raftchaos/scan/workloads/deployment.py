@@ -17,7 +17,7 @@ from raftchaos.scan.history.deployments import (
     RestartHistory,
     StopHistory,
 )
-from raftchaos.scan.model.cases import Exemption, GapKind, NotTested, Site
+from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotTested, Site
 from raftchaos.scan.planning.deployments import plan_trials
 from raftchaos.scan.planning.shards import ShardAssignment
 from raftchaos.scan.procedures.deployment.readiness import ask_during_outage
@@ -64,6 +64,10 @@ class _DeploymentPlanner(Planner[DeploymentCheck, DeploymentTrial]):
     def traits_of(self, trial: DeploymentTrial) -> TrialTraits:
         """Allow a second attempt, which knows the values that any start changes, or may have more luck in timing."""
         return TrialTraits(kind=trial.key, max_attempts=2)
+
+    def reason_to_skip(self, trial: DeploymentTrial, *, has_similar_finding: bool) -> Exemption | None:
+        is_refused = any(map(self._service.health.is_dropped, (trial.request, trial.site.request)))
+        return Gap.REQUEST_REJECTED if is_refused else None
 
 
 class _DeploymentEvidence(EvidenceSource[DeploymentHistory]):
@@ -148,5 +152,6 @@ class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHi
         return repetition.waited_seconds >= first.waited_seconds / 2  # The time of a sweep varies.
 
     def complete(self, result: ScanResult) -> ScanResult:
-        """Add the restarts of the whole scan."""
-        return replace(result, restarts=tuple(self._service.health.needed_restarts))
+        """Add the restarts and the refusals of the whole scan."""
+        health = self._service.health
+        return replace(result, restarts=tuple(health.needed_restarts), refusals=tuple(health.refusals.entries))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
@@ -17,6 +18,7 @@ from raftchaos.scan.evidence.shared_code import SharedCode, TracedCall, find_sha
 from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.cases import RequestDropped
 from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.procedures.locate import Locator, locating_trial, sampling_trials
 from raftchaos.scan.procedures.service import ScannedService
@@ -114,7 +116,8 @@ class RequestEvidence(EvidenceSource[History]):
 
     async def _locator(self, name: str, inspector: Inspector) -> Locator:
         if not self._health.has_stored_damage:
-            await self._health.ensure([name])
+            with contextlib.suppress(RequestDropped):  # It may still make the calls that precede its refusal.
+                await self._health.ensure([name])
         return Locator(self._service, name, inspector)
 
     def _note_holds(self, trial: Trial, locator: Locator) -> None:

@@ -192,6 +192,8 @@ class RequestPlanner(Planner[Check, Trial]):
     # ---- Whether and when it runs
 
     def reason_to_skip(self, trial: Trial, *, has_similar_finding: bool) -> Exemption | None:
+        if self._knowledge.needs_dropped_request(trial):
+            return Gap.REQUEST_REJECTED
         if (reason := self._procedures[trial.procedure].reason_to_skip(trial)) is not None:
             return reason
         takes_seconds = trial.has_fault("blackhole") or (trial.only_for and trial.impact is Impact.SLOW)

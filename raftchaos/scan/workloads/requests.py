@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.scan.checks.framework.check import Check, Judgment
+from raftchaos.scan.checks.framework.check import Check, Judgment, Weakness
 from raftchaos.scan.databases.reader import RowReader
+from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.accepted_entries import FindingScope
 from raftchaos.scan.model.cases import Case, CaseStatus, Gap, Site
@@ -26,6 +27,7 @@ from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.health_check import HealthCheck
 from raftchaos.scan.procedures.known_damage import KnownDamage
 from raftchaos.scan.procedures.learn import WarmUp
+from raftchaos.scan.procedures.refusals import Refusals
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.runner import TrialRunner
 from raftchaos.scan.procedures.service import ScannedService
@@ -65,6 +67,8 @@ class Service:
     source: RequestSource | None = None
     """Provides the requests that follow `requests`."""
     rows: RowReader | None = None
+    secrets: Callable[[], Sequence[str]] = tuple
+    """Returns the values that no quote of a response may show."""
 
 
 class RequestWorkload(Workload[Check, Trial, History]):
@@ -85,7 +89,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self.has_verification = service.verifier is not None
         self._knowledge = Knowledge(settings, has_invariant=self.has_verification, on_observation=on_observation)
         requests: dict[str, ScanRequest] = {}
-        self._health = Health(requests, service.target, self.tracer, self._knowledge, on_event)
+        refusals = Refusals(requests, self.tracer, self._knowledge, service.secrets, on_event)
+        self._health = Health(requests, service.target, self.tracer, self._knowledge, refusals, on_event)
         self._service = ScannedService(
             requests=requests,
             tracer=self.tracer,
@@ -174,10 +179,26 @@ class RequestWorkload(Workload[Check, Trial, History]):
             else:
                 await self._health_check.check()
 
+    def has_dropped(self, subject: Hashable) -> bool:
+        return subject in self._knowledge.dropped_requests
+
     def judge(self, check: Check, history: History) -> Judgment:
         judgment = judge_request(check, history, self._knowledge)
+        if isinstance(judgment, Weakness) and self._sees_only_refusal(check, history):
+            judgment = Gap.REQUEST_REJECTED  # The refusal is reported by itself, and prevents a pass.
         self.planner.note_judgment(check, history, judgment)
         return judgment
+
+    def _sees_only_refusal(self, check: Check, history: History) -> bool:
+        """Return whether all that a check judges in a history is a refusal that has since outlasted a restart."""
+        recovery = history.recovery
+        name = recovery.damaged_request or history.trial.request
+        if check.judges_verification or not self._health.has_outlasted_restart(name, recovery.last_failure):
+            return False
+        if check.judges_recovery:
+            return recovery.is_refused
+        was_refused = self._health.has_outlasted_restart(history.trial.request, history.outcome)
+        return was_refused and not Effects.of(history).may_have_stored
 
     async def run_control(self, history: History) -> Control:
         async with self._health_check.reporting_final_damage():
@@ -205,6 +226,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 self._health.fatal_dependencies.setdefault(trial.dependency, set()).add(scope)
 
     def complete(self, result: ScanResult) -> ScanResult:
+        if self._knowledge.dropped_requests and not self._knowledge.available_profiles:
+            result = replace(result, stopped_by=main_ending(result.stopped_by, Gap.REQUEST_REJECTED))
         if self._has_unexplained_damage():
             result = replace(result, stopped_by=main_ending(result.stopped_by, Gap.UNEXPLAINED_DAMAGE))
         if result.stopped_by is Gap.OUT_OF_TIME:
@@ -214,7 +237,12 @@ class RequestWorkload(Workload[Check, Trial, History]):
             result = _with_untested_sites(result, undecided, result.stopped_by)
         all_requests = scanned_requests(self._knowledge, self.tracer.clients)
         requests = tuple(request for request in all_requests if self.assignment.owns_request(request.name))
-        return replace(result, requests=requests, restarts=tuple(self._health.needed_restarts))
+        return replace(
+            result,
+            requests=requests,
+            restarts=tuple(self._health.needed_restarts),
+            refusals=tuple(self._health.refusals.entries),
+        )
 
     def _has_unexplained_damage(self) -> bool:
         """Return whether the service has exited, stayed broken or lost a background call, and no finding says why."""

@@ -76,6 +76,7 @@ class SimulatedShop:
         on_trial: Callable[[History, FlowRun], bool | None] = lambda history, run: None,
         budget_seconds: float = _SETTINGS.budget_seconds,
         start_seconds: float = 0.0,
+        start_timeout: float = _SETTINGS.startup_seconds,
         shard: Shard = WHOLE_SCAN,
         acceptance: Acceptance | None = None,
     ) -> ScanResult:
@@ -107,7 +108,7 @@ class SimulatedShop:
         async with http_server(verify) as address:
             verifier = Verifier(f"http://{address}/", settle_seconds=0.5) if verifies else None
             service = Service(requests, self.service, WarmUp(start_seconds), verifier=verifier, rate_limit=rate_limit)
-            settings = replace(_SETTINGS, budget_seconds=budget_seconds)
+            settings = replace(_SETTINGS, budget_seconds=budget_seconds, startup_seconds=start_timeout)
             workload = RequestWorkload(self._dependencies, service, settings, shard=shard)
             selection = select_checks(Check, only=checks if replay is None else [*checks, replay.check])
             engine = Engine(

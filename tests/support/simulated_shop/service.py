@@ -27,6 +27,8 @@ class Shop:
         self.has_one_thread = False
         self.refuse: Callable[[], web.Response | None] = lambda: None
         """Returns the response of a rate limit, if that refuses the next request."""
+        self.refuse_path: Callable[[str], web.Response | None] = lambda path: None
+        """Returns the response of a quota, if that refuses the next request to a path."""
         self._has_poller = False
         self._database = database
         self._database_address = database_address
@@ -41,6 +43,8 @@ class Shop:
     async def respond(self, request: web.BaseRequest) -> web.Response:
         """Run the handler of a request, and note its status in the table `responses`."""
         if (refusal := self.refuse()) is not None:
+            return refusal
+        if (refusal := self.refuse_path(request.path)) is not None:
             return refusal
         name = request.query["name"]
         if self._exit_code is None:

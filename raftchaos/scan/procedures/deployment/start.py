@@ -83,7 +83,7 @@ class StartProcedure:
         return self._target.exit_code() is None
 
     async def _sample_normal_responses(self) -> None:
-        profiles = self._knowledge.working_profiles
+        profiles = self._knowledge.available_profiles
         await self._service.ensure_working(*(profile.name for profile in profiles))
         readers = [profile for profile in profiles if not profile.writes and not is_health_check(profile)]
         before_login = {
@@ -119,7 +119,7 @@ class StartProcedure:
 
     async def _add_deviations(self, history: StartHistory, seconds: float) -> StartHistory:
         reverted_at = now()
-        profiles = self._knowledge.working_profiles
+        profiles = self._knowledge.available_profiles
         is_listening = await self._wait_until_listening(reverted_at + seconds)
         if not is_listening:
             seconds = 0.0
@@ -169,7 +169,7 @@ class StartProcedure:
         """Send a request that always used a dependency until there is traffic. For HTTP, a cache may prevent that."""
         users = [
             profile.name
-            for profile in self._knowledge.working_profiles
+            for profile in self._knowledge.available_profiles
             if any(not traits_of(call.protocol).is_http for call in profile.calls_to(dependency))
         ]
         await self._tracer.refresh()

@@ -46,7 +46,7 @@ from raftchaos.scan.workloads.flows.relay import Relay, RelayedRequest, RelayedR
 from raftchaos.scan.workloads.flows.runner import StepDescription
 from raftchaos.scan.workloads.flows.values import Exchange, words_in
 from raftchaos.scan.workloads.http.content import UsualContent
-from raftchaos.scan.workloads.http.requests import LOGIN_HEADER, failure_outcome, retry_after_seconds
+from raftchaos.scan.workloads.http.requests import LOGIN_HEADER, bad_status_outcome, failure_outcome
 
 _MAX_PAUSE_SECONDS: Final = 120.0
 """How long a program may neither send a request nor end. Playwright and Cypress give up on a page much sooner."""
@@ -200,8 +200,7 @@ class ProgramRequest:
             return self._baseline.judge(response), response
         if status < HTTPStatus.BAD_REQUEST:
             return Outcome(OutcomeKind.GOOD, status), response
-        seconds = retry_after_seconds(response.decoded())
-        return Outcome(OutcomeKind.BAD_STATUS, status, retry_after_seconds=seconds), response
+        return bad_status_outcome(status, response.decoded()), response
 
     async def pass_on(self, turn_seconds: float, rate_limit: RateLimit | None) -> None:
         """Send a request that is no step, and answer it. The end of the run limits the wait."""
@@ -432,7 +431,7 @@ class ProgramFlow(LoggedCommand):
             return Outcome(OutcomeKind.NOT_REACHED, detail=f"{detail} before its first request")
         last = ([request for request in requests if not request.outcome.is_good] or requests)[-1]
         detail += f" after {last.pattern} {describe_outcome(last.outcome)}"
-        return Outcome(OutcomeKind.NOT_REACHED, last.outcome.status, detail=detail)
+        return Outcome(OutcomeKind.NOT_REACHED, last.outcome.status, detail=detail).with_message(last.outcome.message)
 
 
 def _is_poll_without_progress(requests: Sequence[ProgramRequest]) -> bool:

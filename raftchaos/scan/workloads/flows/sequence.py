@@ -93,7 +93,8 @@ class SequenceFlow:
             self._kept_back[latest.position] = latest
         elif latest is not None and not (latest.outcome.is_good or latest.is_failure_hidden):
             detail = f"{self.steps[latest.position].name} {describe_outcome(latest.outcome)}"
-            self.failure = Outcome(OutcomeKind.NOT_REACHED, latest.outcome.status, detail=detail)
+            failure = Outcome(OutcomeKind.NOT_REACHED, latest.outcome.status, detail=detail)
+            self.failure = failure.with_message(latest.outcome.message)
             return None
         position = await self._sequence.next_position(self._iteration, 0 if latest is None else latest.position + 1)
         if position == len(self.steps):

@@ -53,6 +53,7 @@ from raftchaos.probes.runtime.secret_files import read_secrets_for_url
 from raftchaos.probes.spec.application import ApplicationSpec
 from raftchaos.probes.spec.http_requests import PLACEHOLDER, RequestPlan, SequenceRequest
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest, has_delivery_id
+from raftchaos.scan.inputs.openapi.refusals import refusal_text
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.procedures.learn import Period
@@ -300,6 +301,14 @@ def retry_after_seconds(response: HttpResponse | None) -> float | None:
     return None
 
 
+def bad_status_outcome(status: int, response: HttpResponse | None, detail: str = "") -> Outcome:
+    """Return the outcome for an unexpected status. A server error gets no message, since that may be a traceback."""
+    outcome = Outcome(OutcomeKind.BAD_STATUS, status, detail=detail, retry_after_seconds=retry_after_seconds(response))
+    if response is None or not outcome.blames_client:
+        return outcome
+    return outcome.with_message(refusal_text(response.text))
+
+
 def failure_outcome(failure: ProbeFailure, status: int | None, response: HttpResponse | None = None) -> Outcome:
     """Classify a failure. `status` is that of the response to the request that failed, if there was one."""
     cause = _cause_of(failure)
@@ -308,9 +317,7 @@ def failure_outcome(failure: ProbeFailure, status: int | None, response: HttpRes
         failure = replace(failure, expected=failure.baseline, baseline=())
     detail = describe_failure(failure)
     if isinstance(cause, UnexpectedStatus):
-        return Outcome(
-            OutcomeKind.BAD_STATUS, cause.actual, detail=detail, retry_after_seconds=retry_after_seconds(response)
-        )
+        return bad_status_outcome(cause.actual, response, detail)
     if isinstance(cause, RedirectChanged):
         return Outcome(OutcomeKind.BAD_STATUS, status=cause.status, detail=detail)
     if isinstance(cause, ResponseTimeout):
