@@ -255,12 +255,12 @@ class Startup:
             self.origins = await flows.responding_origins()
             if len(self.origins) != 1:
                 raise api.unknown_origin_error(self.origins)
-        await api.load_document(self.origins[0], deadline)
+        await api.load_document(session_for(self.origins[0], self._given), deadline)
         if not api.is_served_by(self.origins[0]):  # Only the user's requests can then show that the start is over.
             reads = [request for request in self._given if not request.writes]
             await self._warm_up(reads, flows, deadline, precedes_login=True)
 
     async def _log_in(self, api: DocumentedService) -> None:
         self._environment.add_secrets(lambda: api.secrets)
-        await api.log_in(session_for(self.origins[0], self._given), self.ask_token)
+        await api.log_in(self.ask_token)
         self._environment.renew_redactor()

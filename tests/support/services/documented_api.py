@@ -187,8 +187,9 @@ class DocumentedApi:
             origin = f"http://{address}"
             given = with_unique_names(parse_url_options([url.replace(" /", f" {origin}/", 1) for url in urls], {}))
             service = DocumentedService(scan_plan)
-            await service.load_document(origin, time.monotonic() + 30)
-            await service.log_in(session_for(origin, create_http_requests(given, None, None)), None)
+            session = session_for(origin, create_http_requests(given, None, None))
+            await service.load_document(session, time.monotonic() + 30)
+            await service.log_in(None)
             maker = service.flow_maker(given, RateLimit(30), lambda _: asyncio.sleep(0), lambda: service.secrets)
             if before_flows is not None:
                 await before_flows(maker)

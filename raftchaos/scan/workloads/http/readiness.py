@@ -162,43 +162,46 @@ def _may_be_starting(request: HttpScanRequest, outcome: Outcome) -> bool:
 
 
 async def fetch_document(
-    url: str,
-    headers: Mapping[str, str],
-    max_bytes: int,
-    deadline: float,
-    error_seconds: float,
-    authorization: str | None = None,
-) -> bytes:
+    url: str, header_choices: Sequence[Mapping[str, str]], max_bytes: int, deadline: float, error_seconds: float
+) -> tuple[bytes, Mapping[str, str]]:
     """Download a document from a service that may still be starting. Reading stops soon after `max_bytes`.
 
-    `error_seconds` has the same meaning as for `warm_up`. `authorization` is sent once the service asks for a login.
+    Args:
+        header_choices: The sets of headers to try. Each is sent only once the service has refused the previous one.
+        error_seconds: The same as for `warm_up`.
+
+    Returns:
+        The document, and the headers with which it was served.
 
     Raises:
         UsageError: The service refuses the request, or does not serve the document by the deadline (monotonic).
     """
     problem = "there was no response"
     give_up_at = math.inf
+    headers, *further_choices = header_choices
     try:
         async with asyncio.timeout(deadline - time.monotonic()), http_session() as session:
             while True:
                 try:
-                    # An HTTP redirect could take the headers to another host.
+                    # A redirect could take the headers to another host.
                     async with session.get(url, headers=headers, allow_redirects=False) as response:
                         if response.status == HTTPStatus.OK:
-                            return await _read_body(response, max_bytes)
+                            return await _read_body(response, max_bytes), headers
                         problem = f"got status {response.status}"
-                    if response.status in REFUSALS and authorization and "Authorization" not in headers:
-                        headers = {**headers, "Authorization": authorization}
+                    is_rejected = response.status in _CREDENTIAL_REJECTIONS
+                    if is_rejected and further_choices:
+                        headers = further_choices.pop(0)
                     elif response.status not in GATEWAY_STATUSES:
                         give_up_at = min(give_up_at, time.monotonic() + error_seconds)
-                        if time.monotonic() >= give_up_at or (headers and response.status in _CREDENTIAL_REJECTIONS):
+                        if time.monotonic() >= give_up_at or (is_rejected and any(header_choices)):
                             break
                 except aiohttp.ClientError as error:
                     problem = describe_request_error(error)
                 await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
     except TimeoutError:
         problem += ", and the time is up"
-    raise UsageError(f"cannot download the OpenAPI document: {problem}", hint="check its URL, or name a file instead")
+    hint = "check its URL and the credentials" if any(header_choices) else "check its URL"
+    raise UsageError(f"cannot download the OpenAPI document: {problem}", hint=f"{hint}, or name a file instead")
 
 
 async def _read_body(response: aiohttp.ClientResponse, max_bytes: int) -> bytes:

@@ -220,22 +220,27 @@ class HttpScanRequest:
         self, iteration: Iteration, position: int, timeout: float, *, is_anonymous: bool
     ) -> HttpResponse | None:
         """Send one request of a pass, and return its response, if any. It is not judged, and nothing is learned."""
+        request = await self.render(iteration, position)
+        if request is None or (is_anonymous and not _remove_login(request)):
+            return None
+        try:
+            async with asyncio.timeout(timeout):
+                return await self.session.send(request)
+        except (TimeoutError, ProbeUnavailableError, ServiceUnreachableError):
+            return None
+
+    async def render(self, iteration: Iteration, position: int) -> HttpRequest | None:
+        """Return one request of a pass without sending it, or None if it cannot be built. It lacks the token."""
         requests: list[HttpRequest] = []
 
         async def keep_request(request: HttpRequest, _declaration: SequenceRequest) -> HttpResponse:
             requests.append(request)
             raise _Rendered
 
-        try:
-            with contextlib.suppress(_Rendered):
-                check = ExpectationCheck(ResponseChecker(), len(self.declared.steps), self.declared.expect)
-                await iteration.run(check, send=keep_request, only=position)
-            if not requests or (is_anonymous and not _remove_login(requests[0])):
-                return None
-            async with asyncio.timeout(timeout):
-                return await self.session.send(requests[0])
-        except (TimeoutError, ProbeUnavailableError, ServiceUnreachableError):
-            return None
+        with contextlib.suppress(_Rendered, TimeoutError, ProbeUnavailableError, ServiceUnreachableError):
+            check = ExpectationCheck(ResponseChecker(), len(self.declared.steps), self.declared.expect)
+            await iteration.run(check, send=keep_request, only=position)
+        return requests[0] if requests else None
 
     async def exchange(self, iteration: Iteration, position: int, timeout: float) -> Outcome:
         """Send one request of a pass, and judge its response. All sends of trials go through this method."""
