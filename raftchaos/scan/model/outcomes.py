@@ -82,6 +82,10 @@ class Outcome(Record, frozen=True, dict=True):
         outcome.__dict__["message"] = message
         return outcome
 
+    def with_detail(self, detail: str) -> Outcome:
+        """Return a copy of a failure that has another detail, and the same message."""
+        return replace(self, detail=detail).with_message(self.message)
+
     def with_client_failure(self, failure: ClientFailure) -> Outcome:
         """Return a copy after which the client has failed."""
         return replace(self, client_failure=failure).with_content(self.content)

@@ -108,8 +108,7 @@ _GAPS: Final = {
     Gap.SERVICE_EXITED: "the service exited during the trial. Fix that first",
     Gap.STORED_DAMAGE: "a request no longer worked as before, even after a restart. Remove what the scan has left in "
     "your data, such as a lock",
-    Gap.REQUEST_REJECTED: "the service kept refusing a request that had worked. Remove the cause that the quoted "
-    "response gives, and scan again",
+    Gap.REQUEST_REJECTED: "the service kept refusing a request. Remove the cause of the quoted refusal, and scan again",
     Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",
     Gap.BATCH_JOB_FAILS: "the batch job no longer worked without faults. Remove what a failed run has left behind",
     Gap.IRREGULAR_STEP: "the flow does not send it in every run, or it takes longer than `--timeout`. Send it in each "

@@ -209,7 +209,7 @@ class HttpScanRequest:
             outcome = await self.exchange(iteration, position, timeout)
             if not outcome.is_good:
                 step_names = [role.name for role in self.declared.roles[position : position + 1]]
-                return replace(outcome, detail=": ".join([*step_names, outcome.detail]))
+                return outcome.with_detail(": ".join([*step_names, outcome.detail]))
         return outcome
 
     async def next_position(self, iteration: Iteration, position: int) -> int:

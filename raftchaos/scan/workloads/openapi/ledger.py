@@ -13,8 +13,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from msgspec.structs import replace
-
 from raftchaos.probes.http.captures import CapturedValue
 from raftchaos.probes.http.session import Iteration
 from raftchaos.probes.spec.http_requests import UNIQUE_NAME
@@ -244,7 +242,7 @@ class GeneratedRequest(HttpScanRequest):
         if self.refusal is None:
             return outcome
         step, reply = self.refusal
-        return replace(reply.outcome, detail=f"{step.name}: {reply.outcome.detail}")
+        return reply.outcome.with_detail(f"{step.name}: {reply.outcome.detail}")
 
     async def next_position(self, iteration: Iteration, position: int) -> int:
         """Skip a step that is withheld. The run is then unlike a normal one, so it only deletes its own records."""

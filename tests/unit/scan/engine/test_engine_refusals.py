@@ -150,9 +150,13 @@ async def test_the_quote_is_one_short_line_without_secrets_or_control_characters
     assert len(refusal.message) <= 201
 
 
-@pytest.mark.parametrize("refused_step", ["open_ticket", "pay_fee"])
+@pytest.mark.parametrize(
+    ("flow", "refused_step"),
+    [("open_ticket", "open_ticket"), ("open_ticket approve pay_fee", "approve")],
+    ids=["a single request", "a step in the middle"],
+)
 async def test_a_flow_is_dropped_as_a_whole_with_the_message_of_its_refused_step(
-    shop: SimulatedShop, refused_step: str
+    shop: SimulatedShop, flow: str, refused_step: str
 ) -> None:
     await shop.repair()
     is_used_up = after(12)
@@ -163,9 +167,9 @@ async def test_a_flow_is_dropped_as_a_whole_with_the_message_of_its_refused_step
         return None
 
     shop.service.refuse_path = refuse
-    result = await shop.scan("open_ticket approve pay_fee", start_timeout=1.0)
+    result = await shop.scan(flow, start_timeout=1.0)
 
     (refusal,) = result.refusals
-    assert set(refusal.requests) == {"POST /open_ticket", "POST /approve", "POST /pay_fee"}
+    assert set(refusal.requests) == {f"POST /{step}" for step in flow.split()}
     assert (refusal.outcome.status, refusal.message) == (403, "limit exceeded")
     assert (result.findings, result.stopped_by) == ((), Gap.REQUEST_REJECTED)
