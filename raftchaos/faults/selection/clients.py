@@ -34,11 +34,17 @@ def exclusive_owner(
     same_user = sorted({neighbor.name for neighbor in neighbors if user_ids.intersection(neighbor.user_ids)})
     if not same_user:
         return SocketOwner(uids=tuple(sorted(user_ids)))
-    cgroup_problem = "no cgroup of its own" if shares_cgroup else "no visible cgroup v2"
+    if shares_cgroup:
+        cgroup_problem = "no cgroup of its own"
+        remedy = "run it as its own user, systemd unit or container"
+    else:
+        # A unit of its own would not help, and the service may already have one.
+        cgroup_problem = "no cgroup v2 that the peer can see"
+        remedy = "run it as its own user (`User=` in a systemd unit) or with its own network"
     raise Refused(
         f"{service.name} cannot be told apart from {join_names(same_user, 3)}: it has the same user, "
         f"and {cgroup_problem}",
-        hint="run it as its own user, systemd unit or container, or omit `service` to affect every program",
+        hint=f"{remedy}, or write a fault without `service`, which affects every program",
     )
 
 

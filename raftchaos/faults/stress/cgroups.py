@@ -149,11 +149,23 @@ def _candidate_dirs(mount_point: Path, root: str, path: str) -> Iterator[Path]:
 
 def unified_mount_point() -> Path | None:
     """Return the mount point of cgroup v2, even if v1 is mounted too, or None if there is none."""
-    with contextlib.suppress(OSError):
-        for line in Path("/proc/self/mounts").read_text().splitlines():
-            fields = line.split(" ")
-            if len(fields) > 2 and fields[2] == "cgroup2":
-                return Path(fields[1].replace("\\040", " "))
+    try:
+        return _find_unified_mount_point(Path("/proc/self/mounts").read_text())
+    except OSError:
+        return None
+
+
+def _find_unified_mount_point(mounts: str) -> Path | None:
+    """Return the first mount point of cgroup v2 that can be reached, given the content of /proc/self/mounts.
+
+    That file also lists mounts that a later one hides, as in a container that has mounted its own /sys.
+    """
+    for line in mounts.splitlines():
+        fields = line.split(" ")
+        if len(fields) > 2 and fields[2] == "cgroup2":
+            mount_point = Path(fields[1].replace("\\040", " "))
+            if os.path.exists(mount_point / "cgroup.controllers"):
+                return mount_point
     return None
 
 

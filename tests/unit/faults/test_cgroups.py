@@ -34,6 +34,14 @@ def find_ancestry(
     ]
 
 
+def test_a_mount_of_cgroup_v2_that_a_later_mount_hides_is_passed_over(tmp_path: Path) -> None:
+    (tmp_path / "cgroup.controllers").touch()
+    hidden = f"cgroup2 {tmp_path}/unified cgroup2 rw 0 0\n"
+    visible = f"cgroup {tmp_path} cgroup2 rw 0 0\n"
+    assert cgroups._find_unified_mount_point(hidden + visible) == tmp_path
+    assert cgroups._find_unified_mount_point(hidden) is None
+
+
 @pytest.mark.parametrize("kind", ["cgroup", "cgroup2"])
 def test_the_cgroup_is_found_under_each_kind_of_mount(kind: str, tmp_path: Path) -> None:
     layouts = (

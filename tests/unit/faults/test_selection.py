@@ -98,6 +98,14 @@ def test_a_service_that_shares_its_user_is_refused_without_a_usable_cgroup() -> 
         exclusive_owner(shop, [service("cron", cgroups=("/cron",), user_ids=(0,))], lambda path: None)
 
 
+@pytest.mark.parametrize(("neighbor_cgroup", "needs_unit"), [("/shop", True), ("/cron", False)])
+def test_only_a_service_that_shares_its_cgroup_is_advised_to_get_a_unit(neighbor_cgroup: str, needs_unit: bool) -> None:
+    shop = service("shop", cgroups=("/shop",), user_ids=(0,))
+    with pytest.raises(Refused) as refusal:
+        exclusive_owner(shop, [service("cron", cgroups=(neighbor_cgroup,), user_ids=(0,))], lambda path: None)
+    assert ("own user, systemd unit" in str(refusal.value.hint)) == needs_unit
+
+
 def test_a_name_wins_over_aliases_and_a_shared_alias_is_refused() -> None:
     projects = [service("a/redis", aliases=("redis",)), service("b/redis", aliases=("redis",))]
     assert find_instances("redis", [inventory(1, *projects, service("redis"))]) == [service("redis")]
