@@ -21,9 +21,8 @@ they write. Each request is held before the writes that follow such a read, and 
 statuses and the total effect must then be those of one of the two serial orders, and status 500 is a weakness if no
 order has it. Any other status that no order has, such as 409, is no finding. A pair is not tested if the flow breaks
 before it, or if only the race gets status 429. A request that answers as usual, although neither has stored its main
-write, is a weakness. If only the other has, or the response differs, that is suspicious. An audit trail that lists the
-same old value twice gets a note, and so does work that may have been undone, as by a refund.
-The last writer may win, unless other data must fit the column.
+write, is a weakness. If only the other has, or the response differs, that is suspicious. A call that may have been
+undone, as by a refund, gets a note. The last writer may win, unless other data must fit the column.
 """
 
 from __future__ import annotations

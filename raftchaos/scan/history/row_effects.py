@@ -66,7 +66,7 @@ class RowEffect:
         return self.has_table(table) and self.key_of(table) not in self._limited_tables
 
     def shows(self, write: Call) -> bool:
-        """Return whether the rows show all that a write has done. One that names no table may change any.
+        """Return whether the rows show all that a write has done. A write that names no table may change any table.
 
         Rows in which nothing has changed prove nothing, since they may be those of another schema or database.
         """
@@ -124,7 +124,7 @@ class RowEffect:
 
     @cached_property
     def quantities(self) -> list[Quantity]:
-        """The rows of each table that has got or lost some, and each column with a new or a changed value."""
+        """The changed quantities: the rows of tables with an insert or a deletion, and columns with a new value."""
         quantities = []
         for table, rows in self._rows.items():
             for row in rows:
@@ -142,10 +142,10 @@ def _is_update(cell: CellChange) -> bool:
 def without_background(
     changes: RowChanges, trace: Iterable[Call], own_calls: Collection[Call], background: Background
 ) -> RowChanges:
-    """Return some changes without the tables that the background has written too, or may have.
+    """Return some changes without the tables that the background may have written too.
 
-    The writes of the idle service always count, since the readings lie a little before and after the trace.
-    A write that names no table, such as a CALL, leaves only those that the request's own statements name.
+    The tables of the idle service are always left out, since the readings lie a little before and after the trace.
+    After a background write that names no table, such as a CALL, only the tables of the request's statements remain.
     """
     if not changes.tables:
         return changes
@@ -203,8 +203,8 @@ def rows_show(write: Call, profile: RequestProfile) -> bool:
 def indirectly_changed_tables(profile: RequestProfile, dependency: str, operation: WriteOperation) -> list[str]:
     """Return the tables that every normal send changes in one way, although none of its statements does.
 
-    That is the work of a trigger, a procedure or a foreign key. If statements name the table, it takes an update of a
-    number or a document that they do not set.
+    Such changes are the work of a trigger, a procedure or a foreign key. A table that the statements do name counts
+    only if one of its numbers or documents is updated without being set by them.
     """
     effects = usual_row_effects(profile)
     if not effects:

@@ -101,7 +101,7 @@ class RowEvidence(Record, frozen=True):
 
     is_read: bool
     differences: tuple[RowDifference, ...] = ()
-    """There are none if the rows were not read, or if they vary too much from run to run."""
+    """The differences. There are none if the rows were not read, or if they vary too much from run to run."""
 
 
 class Anomaly(Record, frozen=True, omit_defaults=True):
@@ -113,7 +113,7 @@ class Anomaly(Record, frozen=True, omit_defaults=True):
     count: Integer | None = None
     """The sum, or the number of items or of rows, if the aspect is one of those."""
     expected_count: Integer | None = None
-    """The nearest such number that an order has."""
+    """The value of `count` in the order that comes closest."""
     matched_order: Integer | None = None
     """The index of the order that an unbalanced quantity matches."""
     contradicts_statuses: bool = False
@@ -125,11 +125,11 @@ class Anomaly(Record, frozen=True, omit_defaults=True):
     last_writer: Text | None = None
     """The request whose update has replaced that of a different request, if the trace shows that."""
     difference: RowDifference | None = None
-    """The rows that show it, if they do."""
+    """The rows that show the anomaly, or None if they do not."""
     is_only_in_rows: bool = False
-    """Whether the statements do not show it, as after a trigger."""
+    """Whether the statements do not show the anomaly, as after a trigger."""
     is_doubtful: bool = False
-    """Whether a sound service may cause it too, as with a log of attempts. It then gives only a note."""
+    """Whether a premise of the invariant may not hold, as for a log of attempts. The anomaly then gives only a note."""
 
 
 def certain(anomalies: Iterable[Anomaly]) -> list[Anomaly]:

@@ -1,11 +1,11 @@
 """The *baseline* of a trial: the serial runs that it is compared with, and the quantities that are compared.
 
-Copies and pairs differ in what their serial runs can specify. One copy is a valid result of any number of copies, so a
-request that fails in a new way can still be judged, but only by the writes that a single copy makes. Two different
-requests have no such bounds. All of their writes are compared, but only if they got the statuses of some order.
+For copies, the effect of a single one is valid whatever their statuses. So they are always judged, but only by the
+writes that a single copy makes. For a pair, no order shows what a request may leave if it fails in a new way. So all of
+its writes are compared, but only if each status occurs in some order.
 
-Neither compares the writes of the idle service and of reading requests, rows that expire or are deleted again, and keys
-that are set in Redis beside a database.
+The invariant concerns the lasting work of the requests. That excludes the writes of the idle service and of reading
+requests, rows that expire or are deleted again, and keys that are set in Redis beside a database.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class Baseline(ABC):
 
     @abstractmethod
     def row_orders_for(self, run: Run, orders: Sequence[Order]) -> Sequence[Order]:
-        """Return those of a run's orders whose rows it may have."""
+        """Return those of a run's orders that its rows are compared with."""
 
     @abstractmethod
     def changed_quantities(self) -> list[Quantity]:
@@ -130,7 +130,7 @@ class Baseline(ABC):
         return False
 
     def is_lasting_data(self, quantity: Quantity, writes: Sequence[Call]) -> bool:
-        """Return whether a quantity is the requests' own, and is meant to last. `writes` are those behind it."""
+        """Return whether a quantity belongs to the requests, and is meant to last. `writes` have changed it."""
         if all(map(self.is_foreign, writes)) or self.classifier.overrides.role_of(quantity.name) is Role.BOOKKEEPING:
             return False
         if quantity.measure is Measure.CALLS:
@@ -185,7 +185,7 @@ class CopyBaseline(Baseline):
         return [self.single_runs] if len(run.profiles) == 1 else [self.single_runs, self.runs]
 
     def compared_writes(self, run: Run) -> dict[Quantity, Call]:
-        """Return what a single copy stores. Any other write only reacts to the fault or to the other copy."""
+        """Return the quantities that a single copy changes. Any other write reacts to the fault or the other copy."""
         return {quantity: write for quantity, write in self.own_writes().items() if not self.varies(quantity)}
 
     def row_orders_for(self, run: Run, orders: Sequence[Order]) -> Sequence[Order]:
@@ -292,7 +292,7 @@ class PairBaseline(Baseline):
 
     pair: Pair
     histories: Sequence[History]
-    """Those of all attempts at a serial run, including the failed ones."""
+    """The histories of all attempts at a serial run, including the failed ones."""
 
     @property
     def own_profiles(self) -> Sequence[RequestProfile]:
@@ -360,7 +360,7 @@ class PairBaseline(Baseline):
         return None
 
     def _is_control(self, run: Run) -> bool:
-        """Return whether the flow's own order has gone as usual. In the other, only the first request must work."""
+        """Return whether a serial run is usable: both requests work in the flow's order, or the first in the other."""
         if run.history.trial.request == self.pair.earlier:
             return all(outcome.is_good for outcome in run.outcomes) and not self._is_one_user(run)
         has_responses = all(outcome.status is not None for outcome in run.outcomes)

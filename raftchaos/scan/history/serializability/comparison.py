@@ -3,7 +3,7 @@
 1. The baseline names the orders that the run may match, and the quantities that are compared.
 2. Each quantity is compared with all of those orders, by `counts` or by `values`. One that matches none is an anomaly.
 3. `row_judge` lets the rows confirm or refute that, and lets them judge what the statements cannot show.
-4. An anomaly for which `explanations` has a harmless reason becomes doubtful.
+4. An anomaly becomes doubtful if one of the `premises` may not hold for it.
 5. A quantity that matches only one order is fine by itself. But if another one matches only the other order, no serial
    run has both, and they are *unbalanced*.
 
@@ -29,7 +29,7 @@ from raftchaos.scan.history.serializability.anomalies import (
 )
 from raftchaos.scan.history.serializability.baselines import Baseline, CopyBaseline, PairBaseline
 from raftchaos.scan.history.serializability.counts import compare_count
-from raftchaos.scan.history.serializability.explanations import Explanations
+from raftchaos.scan.history.serializability.premises import Premises
 from raftchaos.scan.history.serializability.row_judge import RowJudge
 from raftchaos.scan.history.serializability.runs import shortest_runs
 from raftchaos.scan.history.serializability.values import compare_values
@@ -66,14 +66,14 @@ class Comparison(Generic[_Baseline_co]):
         """All anomalies: those of counts, then those of values, and then the unbalanced quantities."""
         if not self.orders:
             return []
-        explanations = Explanations(self.run, self.orders, self.baseline, self.writes)
+        premises = Premises(self.run, self.orders, self.baseline, self.writes)
         anomalies = []
         of_one_order = []
         for quantity in sorted(self.writes, key=lambda quantity: quantity.measure is Measure.VALUE):
             anomaly = self._rows.decide(quantity, self._compare(quantity) if quantity in self._written else None)
             if anomaly is None or not self._matters(anomaly):
                 continue
-            anomaly = replace(anomaly, is_doubtful=explanations.is_doubtful(anomaly))
+            anomaly = replace(anomaly, is_doubtful=not premises.hold_for(anomaly))
             if anomaly.kind is AnomalyKind.UNBALANCED:
                 of_one_order.append(anomaly)
             else:
@@ -90,7 +90,11 @@ class Comparison(Generic[_Baseline_co]):
         return replace(anomaly, contradicts_statuses=anomaly.count in serial_counts)
 
     def _matters(self, anomaly: Anomaly) -> bool:
-        """Return whether a difference is worth at least a note."""
+        """Return whether a difference is worth at least a note. It is not if the quantity is plainly no work.
+
+        That holds for the metadata of a row, for an ID or a duration, for a log that counts more attempts than there is
+        work, and for work that the requests do not owe: because it is optional, or because all of them have failed.
+        """
         quantity = anomaly.quantity
         role = self.role_of(quantity)
         if quantity.measure is Measure.VALUE and role.is_incidental:  # Such as `last_seen`, or the version of a row.
@@ -100,7 +104,7 @@ class Comparison(Generic[_Baseline_co]):
             return quantity.measure is not Measure.VALUE
         if anomaly.kind is AnomalyKind.UNBALANCED and self.may_grow(quantity):
             return False
-        if anomaly.kind is AnomalyKind.MISSING and self.run.is_race:  # If both requests fail, neither owes any work.
+        if anomaly.kind is AnomalyKind.MISSING and self.run.is_race:
             return any(outcome.is_good for outcome in self.run.outcomes)
         is_optional = self.history.hold is None and quantity in self.baseline.optional  # A hold makes no write fail.
         return not (is_optional and anomaly.kind in UNFINISHED_KINDS)
@@ -140,7 +144,7 @@ class Comparison(Generic[_Baseline_co]):
         return self.baseline.role_of(quantity, self.writes[quantity])
 
     def may_grow(self, quantity: Quantity) -> bool:
-        """Return whether each attempt may add to a compared quantity."""
+        """Return whether a compared quantity may count attempts rather than work."""
         return self.baseline.may_grow(quantity, self.writes[quantity])
 
     def has_stored_data(self, effect: TotalEffect) -> bool:
@@ -150,7 +154,7 @@ class Comparison(Generic[_Baseline_co]):
 
     @cached_property
     def tables(self) -> set[tuple[str, str]]:
-        """The tables and the outside calls in which a difference would show."""
+        """The tables and the outside calls that are compared, other than by their metadata alone."""
         tables = set()
         for quantity in self.writes:
             is_metadata = quantity.measure is Measure.VALUE and self.role_of(quantity).is_incidental
@@ -160,7 +164,7 @@ class Comparison(Generic[_Baseline_co]):
 
     @property
     def is_uncertain(self) -> bool:
-        """Whether the trace does not show what became of a write that counts."""
+        """Whether neither the trace nor the rows show if a write to a compared table was committed."""
         unknown = self.run.unknown_effect
         quantities = (quantity for quantity in (*unknown.writes, *unknown.uncountable) if quantity.table in self.tables)
         return not all(map(self._rows.replaces_statements, quantities))
@@ -194,7 +198,10 @@ PairComparison = Comparison[PairBaseline]
 
 
 def _if_unbalanced(anomalies: Sequence[Anomaly]) -> list[Anomaly]:
-    """Return quantities that each match one order, unless that is the same. Each order needs a certain one."""
+    """Return the anomalies of quantities that each match one order, or none if all of them match the same.
+
+    They are all doubtful unless each of the two orders is matched by a quantity whose anomaly is certain.
+    """
     if len({anomaly.matched_order for anomaly in anomalies}) <= 1:
         return []
     if len({anomaly.matched_order for anomaly in certain(anomalies)}) <= 1:

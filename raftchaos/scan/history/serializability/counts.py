@@ -9,11 +9,7 @@ from collections.abc import Sequence
 
 from raftchaos.proxy.results.calls import WriteOperation
 from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect
-from raftchaos.scan.history.serializability.row_updates import (
-    is_hidden_by_deletion,
-    may_have_cascaded,
-    sets_instead_of_adding,
-)
+from raftchaos.scan.history.serializability.row_updates import is_hidden_by_deletion, may_have_cascaded
 from raftchaos.scan.history.serializability.runs import Order, Run, agreed
 from raftchaos.scan.history.totals import Measure, Quantity
 
@@ -45,7 +41,7 @@ def compare_with_counts(quantity: Quantity, count: int, usual_counts: Sequence[i
     if count not in usual_counts:
         return _unusual_count(quantity, count, run, usual_counts)
     if len(set(usual_counts)) > 1:
-        return _count_of_one_order(quantity, count, run, usual_counts)
+        return _count_of_one_order(quantity, count, usual_counts)
     return None
 
 
@@ -55,26 +51,20 @@ def _count_in(run: Run, quantity: Quantity) -> int | None:
 
 
 def _is_comparable(quantity: Quantity, run: Run, serial: Run) -> bool:
-    if sets_instead_of_adding(run.effect, serial.effect, quantity):
-        return False
     # A request that deletes the children itself may also rely on a foreign key.
     deletes_rows = serial.effect.last_write(quantity, WriteOperation.DELETE) is not None
     return not (deletes_rows and may_have_cascaded(run.effect, quantity))
 
 
 def _unusual_count(quantity: Quantity, count: int, run: Run, usual_counts: Sequence[int]) -> Anomaly | None:
-    """Return the anomaly of a count that no order has, unless copies may cause it."""
-    if len(run.profiles) > len(usual_counts) > 1:  # Each further retry may do as much as the second copy.
-        once, twice = usual_counts
-        usual_counts = [once, twice, once + (twice - once) * (len(run.profiles) - 1)]
+    """Return the anomaly of a count that no order has, or None if copies have only deleted more rows."""
     lowest = min(usual_counts)
     highest = max(usual_counts)
     is_removal = lowest < 0 and highest <= 0
     is_rows = quantity.measure is Measure.ROWS
 
-    if lowest <= count <= highest:  # A copy may stop halfway.
-        nearest = highest if is_removal else lowest
-        return None if run.is_of_copies else _anomaly(AnomalyKind.DUPLICATE, quantity, count, nearest)
+    if lowest < count < highest:
+        return _anomaly(AnomalyKind.DUPLICATE, quantity, count, highest if is_removal else lowest)
     if not is_removal:
         if count > highest:
             return _anomaly(AnomalyKind.DUPLICATE, quantity, count, highest)
@@ -90,12 +80,9 @@ def _anomaly(kind: AnomalyKind, quantity: Quantity, count: int, expected_count: 
     return Anomaly(kind, quantity, count=count, expected_count=expected_count)
 
 
-def _count_of_one_order(quantity: Quantity, count: int, run: Run, usual_counts: Sequence[int]) -> Anomaly | None:
-    """Return a count that only one of two orders has, if other counts must then be those of the same order."""
+def _count_of_one_order(quantity: Quantity, count: int, usual_counts: Sequence[int]) -> Anomaly:
+    """Return the anomaly of a count that only one of two orders has. The other quantities must match that order."""
     first, second = usual_counts
-    # A second copy that does other work than the first may leave out a part of it.
-    if run.is_of_copies and second != 2 * first:
-        return None
     return Anomaly(
         AnomalyKind.UNBALANCED,
         quantity,

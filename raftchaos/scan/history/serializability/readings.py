@@ -185,15 +185,13 @@ class ReadingComparison:
     def _change_of_one_order(
         self, difference: ChangeDifference, matches: Sequence[_Match | RowDifference]
     ) -> Anomaly | None:
-        """Return a change that only one order has, if the other quantities must then be those of the same order."""
-        column = difference.quantity
-        first, second = (_magnitude(number_changes(order[0], column) or ()) for order in self._orders)
-        if not self._run.is_of_copies or round(second - 2 * first, _DIGITS):
+        """Return the anomaly of a change that only one order of copies has. The other quantities must match that."""
+        if not self._run.is_of_copies:
             return None
         matched_order = matches.index(_Match.EQUAL)
         return Anomaly(
             AnomalyKind.UNBALANCED,
-            column,
+            difference.quantity,
             Aspect.AMOUNT,
             matched_order=matched_order,
             value_kind=ValueKind.NUMBER,
@@ -202,22 +200,16 @@ class ReadingComparison:
 
     def _change_anomaly(self, differences: Sequence[ChangeDifference]) -> Anomaly | None:
         """Return the anomaly of a number that has changed by another amount than in each order."""
-        run = self._run
         amount = _magnitude(differences[0].actual)
         usual_amounts = [_magnitude(difference.expected) for difference in differences]
-        if len(run.profiles) > len(usual_amounts) > 1:  # Each further retry may do as much as the second copy.
-            once, twice = usual_amounts
-            usual_amounts.append(once + (twice - once) * (len(run.profiles) - 1))
         if amount in usual_amounts:  # It is only spread over other rows, as in a sharded counter.
             return None
-        if amount > max(usual_amounts):
-            kind = AnomalyKind.DUPLICATE
-        elif amount and run.is_race:
+        if self._run.is_race and 0 < amount < max(usual_amounts):
             kind = AnomalyKind.LOST_UPDATE
         elif amount < min(usual_amounts):
             kind = AnomalyKind.MISSING
-        else:  # A copy may stop halfway.
-            return None
+        else:
+            kind = AnomalyKind.DUPLICATE
         nearest = min(differences, key=lambda difference: abs(_magnitude(difference.expected) - amount))
         return Anomaly(
             kind,
@@ -277,7 +269,7 @@ class ReadingComparison:
     def _value_difference(
         self, column: Quantity, aspect: Aspect, serial: RowEffect, expected: Sequence[Cell], actual: Sequence[Cell]
     ) -> ValueDifference:
-        """Return a difference without digests, and only with the states that all runs of an order have."""
+        """Return a difference that a report may show. It has the text only of flags, and of the usual states."""
         usual_states: set[Cell | None] = set()
         for order in self._orders:
             usual_states |= set.intersection(*(_values_before_and_after(effect, column) for effect in order))

@@ -55,7 +55,7 @@ class RowJudge:
         return [replace(quantity, name=statement_names.get(quantity.table, quantity.name)) for quantity in quantities]
 
     def with_unwritten_quantities(self, written: Mapping[Quantity, Call]) -> dict[Quantity, Call]:
-        """Add the lasting data that only the rows show to some quantities, each with the write that may cause it."""
+        """Return the written quantities, and the lasting data that only the rows show, each with its likely write."""
         quantities = dict(written)
         written_quantities = set(map(_as_in_rows, written))
         for quantity in self._changed_quantities:
@@ -117,7 +117,7 @@ class RowJudge:
         return replace(of_rows, quantity=quantity, is_only_in_rows=True)
 
     def _with_rows(self, of_statements: Anomaly, of_rows: Anomaly | None) -> Anomaly:
-        """Return an anomaly of the statements with its rows. Where both count rows, those that were read are right."""
+        """Return an anomaly of the statements with its rows. If their counts of rows differ, the reading decides."""
         quantity = of_statements.quantity
         if of_statements.kind is AnomalyKind.LOST_UPDATE and self._run.is_of_copies:  # It matches a single copy.
             return replace(of_statements, difference=self._comparison.difference_from_last_order(quantity))
@@ -128,6 +128,7 @@ class RowJudge:
         return replace(of_statements, difference=of_rows.difference)
 
     def _is_refuted(self, anomaly: Anomaly, quantity: Quantity) -> bool:
+        """Return whether the rows prove that a quantity matches an order, although its statements do not."""
         if self._has_further_success():
             return False
         matching_orders = self._comparison.matching_orders(quantity)
@@ -157,6 +158,7 @@ class RowJudge:
     # ---- What the statements cannot show
 
     def _is_hidden(self, quantity: Quantity, of_rows: Anomaly) -> bool:
+        """Return whether the statements could not have shown an anomaly of the rows."""
         if self._has_unknown_fate(quantity):
             return True
         if quantity.measure is Measure.ROWS:

@@ -92,14 +92,6 @@ def final_numbers(effect: TotalEffect, column: Quantity) -> list[WrittenValue]:
 # ---- What the trace does not show
 
 
-def sets_instead_of_adding(effect: TotalEffect, other: TotalEffect, column: Quantity) -> bool:
-    """Return whether one effect sets a number where the other increments it, which may well give the same."""
-    value = Quantity(Measure.VALUE, *column.table, column.column)
-    further_sets = len(effect.updates(value)) - len(other.updates(value))
-    further_increments = len(effect.updates(counter_of(column))) - len(other.updates(counter_of(column)))
-    return further_sets * further_increments < 0
-
-
 def is_hidden_by_deletion(run: Run, quantity: Quantity) -> bool:
     """Return whether the other request may have deleted the rows of a quantity, perhaps together with their parent.
 

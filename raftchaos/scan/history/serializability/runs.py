@@ -12,9 +12,9 @@ from dataclasses import replace
 from functools import cached_property
 from typing import TypeVar
 
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.history.effects import Effects, count_calls
-from raftchaos.scan.history.requests import History, is_refusal
+from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.row_effects import RowEffect, without_background
 from raftchaos.scan.history.serializability.repeated_updates import with_repeated_updates
 from raftchaos.scan.history.totals import TotalEffect
@@ -94,7 +94,7 @@ class Run:
 
     @property
     def has_different_requests(self) -> bool:
-        """Whether the senders run different code, unlike two copies or two users."""
+        """Whether the requests are different steps, rather than two copies of one, or one step of two users."""
         return len(self._profiles_by_name) > 1
 
     @property
@@ -142,10 +142,6 @@ class Run:
 
     # ---- What a request of a race can have seen of the other
 
-    def committed_at(self, write: Call) -> float:
-        """Return when a permanent write became visible to other connections."""
-        return self._calls_of_transaction(write)[-1].ended_at or math.inf
-
     def follows_fresh_read(self, write: Call) -> bool:
         """Return whether a race has read data that it changes, between the release and a write."""
         if self.history.hold is None:
@@ -168,28 +164,11 @@ class Run:
         """Return the latest time whose data a read may have seen.
 
         By default, all plain reads of a MySQL transaction see the snapshot of the first. The trace does not show the
-        isolation level, so that is assumed only of the second request. The first may rightly have seen its writes.
+        isolation level, so that is assumed only of the second request. The first may have read committed data.
         """
         if read.protocol is CallProtocol.MYSQL and _is_plain_read(read) and self.sender_of(read) == 1:
             read = next(filter(_is_plain_read, self._calls_of_transaction(read)))
         return read.ended_at or math.inf
-
-    @cached_property
-    def writes_after_conflict(self) -> list[Call]:
-        """The permanent writes that a refused request may have made after a failed write or a fresh read."""
-        refused_senders = [sender for sender, outcome in enumerate(self.outcomes) if is_refusal(outcome)]
-        if not refused_senders:
-            return []
-        writes = []
-        has_failed = False
-        for call in self.calls:
-            if self.sender_of(call) not in (*refused_senders, None):
-                continue
-            is_stored = call in self.effect.all_writes and is_lasting_write(call)
-            if is_stored and (has_failed or self.follows_fresh_read(call)):
-                writes.append(call)
-            has_failed |= call.rows_changed == 0 or call.outcome is CallOutcome.ERROR
-        return writes
 
 
 Order = Sequence[Run]
@@ -203,7 +182,7 @@ def agreed(runs: Iterable[_Run], observe: Callable[[_Run], _Value | None]) -> _V
 
 
 def shortest_runs(orders: Sequence[Order]) -> list[Run]:
-    """Return the runs with the fewest requests. What all of them have done must be done in any case."""
+    """Return the serial runs with the fewest requests. Work that all of those have done is owed in any order."""
     runs = [run for order in orders for run in order]
     fewest = min(len(run.profiles) for run in runs)
     return [run for run in runs if len(run.profiles) == fewest]

@@ -1,7 +1,7 @@
 """Compares the values that a run has given to a column with those of each order.
 
 The trace has only digests of values, and many values differ from run to run. So no single rule is enough. Each of these
-looks at another property, and stays silent unless the serial runs agree on it. The first that speaks decides.
+looks at another property, and applies only if the serial runs agree on it. The first difference is reported.
 
 These are the rules, in their order. *Copies* are races and retries of one request, and *pairs* races of two.
 
@@ -24,13 +24,12 @@ order, the result is `UNBALANCED`: harmless by itself, but the other data must t
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Hashable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind
+from raftchaos.proxy.results.calls import ValueKind
 from raftchaos.scan.history.classifier import names_state
 from raftchaos.scan.history.serializability import row_updates
 from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect
@@ -82,7 +81,7 @@ class _ColumnComparison:
 
     def with_all_orders(self) -> Anomaly | None:
         """Return how the column lacks what all orders have in common."""
-        if not all(map(self._is_comparable, self._serial_runs)):
+        if self._is_hidden_in(self._serial_runs):
             return None
         if self._is_undone():
             return Anomaly(AnomalyKind.OVERWRITTEN, self._column, Aspect.FINAL_VALUE)
@@ -93,9 +92,8 @@ class _ColumnComparison:
             return Anomaly(kind, self._column, Aspect.CHANGE_COUNT)
         return None
 
-    def _is_comparable(self, serial: Run) -> bool:
-        is_hidden = row_updates.is_hidden_by_deletion(serial, self._column)
-        return not is_hidden and not row_updates.sets_instead_of_adding(self._run.effect, serial.effect, self._column)
+    def _is_hidden_in(self, serial_runs: Sequence[Run]) -> bool:
+        return any(row_updates.is_hidden_by_deletion(serial, self._column) for serial in serial_runs)
 
     def _is_undone(self) -> bool:
         """Return whether a row has got the state in which all serial runs leave it, and then another one."""
@@ -120,7 +118,7 @@ class _ColumnComparison:
         return not self._updates and len(values) <= usual_inserts
 
     def _is_applied_again(self) -> bool:
-        """Return whether a number that the service computes, such as a balance, has changed more than it may."""
+        """Return whether a number that the service computes, such as a balance, has changed more often than usual."""
         if not self._run.is_of_copies:  # Each of two requests may set its own number, and the last writer may win.
             return False
         if not self._updates or self._updates[-1].kind is not ValueKind.NUMBER:
@@ -154,7 +152,7 @@ class _ColumnComparison:
     # ---- The rules for races
 
     def with_each_order(self) -> Anomaly | None:
-        """Return how the final state differs from all orders, or how it decides for one of them."""
+        """Return how the final state differs from all orders, or an unbalanced anomaly if it matches just one."""
         orders = self._orders_with_as_many_writes()
         anomalies = [self._with_order(order) for order in orders]
         anomaly = next(filter(None, anomalies), None)
@@ -175,7 +173,7 @@ class _ColumnComparison:
         return self._orders[-1:] if once < twice <= actual else self._orders
 
     def _with_order(self, order: Order) -> Anomaly | None:
-        if not all(map(self._is_comparable, order)):
+        if self._is_hidden_in(order):
             return None
         return (
             self._repeated_number(order)
@@ -190,19 +188,10 @@ class _ColumnComparison:
         usual = agreed(order, lambda serial: len(_digests(row_updates.final_numbers(serial.effect, self._column))))
         if usual is None or len(_digests(numbers)) >= usual or not self._has_as_many_numbers(order):
             return None
-        if self._may_differ_now(numbers):
+        if self._run.follows_fresh_read(numbers[-1].write):  # Both requests may rightly have computed the same.
             return None
         kind = AnomalyKind.REPEATED_NUMBER if numbers[-1].is_new_row else AnomalyKind.LOST_UPDATE
         return Anomaly(kind, self._column, Aspect.DISTINCT_NUMBERS)
-
-    def _may_differ_now(self, numbers: Sequence[WrittenValue]) -> bool:
-        """Return whether equal numbers may be no mistake: they are up to date, or a later update has shifted one."""
-        run = self._run
-        shifts = [update.write for update in self._updates if update.kind is ValueKind.COMPUTED]
-        shifts += run.effect.writes.get(row_updates.counter_of(self._column), [])
-        visible_at = min(run.committed_at(number.write) for number in numbers)
-        is_shifted = any(_sees_rows_until(shift, run) > visible_at for shift in shifts)
-        return is_shifted or run.follows_fresh_read(numbers[-1].write)
 
     def _other_new_numbers(self, order: Order) -> Anomaly | None:
         """Report other numbers in new rows than the order has."""
@@ -223,7 +212,7 @@ class _ColumnComparison:
         return len(actual) == len(usual)
 
     def _other_final_state(self, order: Order) -> Anomaly | None:
-        """Report another final size or value or, if those vary from run to run, another way in which they arose."""
+        """Report another final size or value. If those vary from run to run, report other writers or a stale value."""
         unknown_contents = []
         for aspect, content in _CONTENTS.items():
             actual = self._final_state(self._run, content)
@@ -256,10 +245,9 @@ class _ColumnComparison:
         return agreed(order, lambda serial: self._final_state(serial, content))
 
     def _is_change_of_other_order(self, state: frozenset[tuple[Hashable, int]], content: _Content) -> bool:
-        """Return whether an update that one order does not make is known to change something.
+        """Return whether the opposite order ends with a state that this order does not write at all.
 
-        The race may only have written the value that the column had before. But an update that only the opposite order
-        makes is a change, which a request has made because of what it has read.
+        Only then is the race's update known to be a change. Otherwise it may have stored what the column had before.
         """
         usual_states = [self._usual_final_state(order, content) for order in self._orders]
         return content is _value_of and bool(state) and state in usual_states
@@ -300,7 +288,7 @@ class _ColumnComparison:
         return actual is not None and bool(usual) and actual != usual
 
     def _has_value_of_both(self) -> bool:
-        """Return whether both requests write the same in some run. Only that shows that one takes it from a read."""
+        """Return whether both requests write the same value in some run, which shows that one of them has read it."""
         for run in (self._run, *self._baseline.serial_runs):
             for row in row_updates.updated_rows(run.effect, self._column):
                 if any(len(_writers_of(row, run, content) or ()) > 1 for content in _CONTENTS.values()):
@@ -334,7 +322,7 @@ class _ColumnComparison:
         return Anomaly(AnomalyKind.WRONG_VALUE, self._column, Aspect.UPDATED_ROWS, count, usual)
 
     def _must_fit_other_data(self, aspect: Aspect) -> bool:
-        """Return whether a value that matches one order shows more than which request has written last."""
+        """Return whether other data must match the same order as this column. Otherwise the last writer may win."""
         if aspect in (Aspect.WRITERS, Aspect.CHANGE_COUNT, Aspect.DISTINCT_NUMBERS):
             return False
         if aspect is Aspect.NEW_NUMBERS or self._is_state():
@@ -399,14 +387,6 @@ def _writers_of(row: row_updates.Row, run: Run, content: _Content) -> tuple[str,
     if len(senders) > 1 and run.follows_fresh_read(last.write):  # Both may rightly have computed the same total.
         return None
     return tuple(sorted(run.profiles[sender].name for sender in senders))
-
-
-def _sees_rows_until(update: Call, race: Run) -> float:
-    """Return the time until which committed rows are visible to an update. PostgreSQL takes a snapshot at its start."""
-    if update.protocol is not CallProtocol.POSTGRESQL:
-        return update.ended_at or math.inf
-    hold = race.history.hold
-    return hold.released_at if hold is not None and update.fault_ids else update.started_at
 
 
 def _digests(values: Sequence[WrittenValue]) -> frozenset[str]:

@@ -27,13 +27,6 @@ def test_a_debit_may_be_repeated_once_it_has_been_refunded() -> None:
     assert anomalies(service.retry(calls, [READ, balance(80), ORDER])) == [(AnomalyKind.DUPLICATE, "accounts")]
 
 
-def test_an_entry_of_a_ledger_may_be_repeated_once_it_has_been_reversed() -> None:
-    entry = write("INSERT entries")
-    service = Service([entry, ORDER])
-    assert isinstance(service.retry([entry, ORDER], [entry, ORDER], cleanup=[entry]), NotTested)
-    assert anomalies(service.retry([entry, ORDER], [entry, ORDER])) == [(AnomalyKind.DUPLICATE, "entries")]
-
-
 def test_a_failed_attempt_may_leave_a_row_that_was_never_confirmed() -> None:
     calls = [write("INSERT payments", state="pending"), charge(), write("UPDATE payments", state="paid")]
     assert isinstance(Service(calls).retry(calls[:2], calls), NotTested)
@@ -149,13 +142,6 @@ def test_a_replay_passes_although_the_job_of_a_failed_attempt_was_never_sent() -
 def test_a_race_that_replaces_the_right_number_has_lost_an_update() -> None:
     service = Service([READ, balance(90)], [READ, balance(90)])
     assert anomalies(service.race(balance(80), [balance(90)])) == [(AnomalyKind.LOST_UPDATE, "accounts")]
-
-
-def test_a_race_may_leave_a_pending_row_without_the_rest_of_its_work() -> None:
-    pending = write("INSERT payments", state="pending")
-    calls = [pending, write("UPDATE payments", state="paid"), ORDER]
-    service = Service([READ, *calls], [READ, *calls])
-    assert isinstance(service.race(pending, calls), NotTested)
 
 
 def test_a_cache_entry_that_a_retry_does_not_write_is_no_finding() -> None:

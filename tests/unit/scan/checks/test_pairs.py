@@ -149,18 +149,6 @@ def test_two_requests_that_exclude_each_other_must_not_change_one_row_each(row: 
     )
 
 
-def test_an_audit_trail_may_list_the_same_old_value_twice_but_a_list_must_not_repeat_a_position() -> None:
-    def send(old: int, new: int, listed: str, mark: str = "") -> str:
-        return f"{READ}; {mark} {update(f'price = {new}')}; INSERT INTO items (a, b) VALUES ({old}, {listed or new})"
-
-    def race(listed: str) -> Judgment:
-        pair = TwoRequests((send(10, 20, listed), send(20, 30, listed)), (send(10, 30, listed), send(30, 20, listed)))
-        return pair.race(send(10, 20, listed, "|"), send(10, 30, listed))
-
-    assert is_note(race(""))
-    assert differences(race("'text'")) == [("a", Aspect.DISTINCT_NUMBERS)]
-
-
 def test_an_old_value_that_is_written_back_is_a_lost_update_even_if_it_differs_in_each_run() -> None:
     old, new = update("title = 'old {run}'"), update("title = 'new {run}'")
     pair = TwoRequests((f"{READ}; {new}", f"{READ}; {new}; {OPEN}"), (f"{READ}; {old}; {OPEN}", f"{READ}; {new}"))
@@ -189,12 +177,6 @@ def test_an_increment_is_lost_if_the_other_request_sets_the_value_that_it_has_re
 
     assert differences(weakness) == [("seats", Aspect.FINAL_VALUE)]
     assert weakness.evidence.anomalies[0].last_writer == EARLIER
-
-
-def test_a_request_may_increment_a_number_in_a_race_that_it_sets_in_sequence() -> None:
-    add, two = update("seats = seats + 1"), update("seats = 2")
-    sends = (f"{READ}; {add}", f"{READ}; {two}")
-    assert TwoRequests(sends, sends).race(f"{READ}; | {add}", sends[0]) is None
 
 
 def test_updates_of_different_rows_do_not_replace_each_other() -> None:
@@ -259,12 +241,6 @@ def test_a_total_may_be_the_same_if_both_requests_compute_it_anew() -> None:
     assert [column for column, _ in differences(stale)] == ["total"]
 
 
-@pytest.mark.parametrize("write", [update("took = %d"), "INSERT INTO payments (took) VALUES (%d)"])
-def test_a_number_that_no_serial_run_has_may_measure_the_time_of_the_hold(write: str) -> None:
-    pair = commuting(f"{READ}; {OPEN}; {write % 0}", f"{READ}; {TITLE}")
-    assert is_note(pair.race(f"{READ}; | {OPEN}; {write % 1}", f"{READ}; {TITLE}"))
-
-
 def test_two_users_must_not_get_the_same_number() -> None:
     pair = TwoRequests((bill("{run}"), bill("{run1}")))
 
@@ -281,38 +257,21 @@ def test_two_users_may_get_a_number_that_is_the_same_in_sequence_too() -> None:
     assert pair.race(bill("{run}", "|"), bill("{run1}")) is None
 
 
-def add_page(left: str, held: str = "", shift: str = "lft + 2") -> str:
+def add_page(left: str, held: str) -> str:
     """Return a send that makes room in a nested set, and inserts a page. `held` begins the call that waits."""
     calls = [
         "BEGIN",
         "SELECT rght FROM pages WHERE id = 1",
-        f"UPDATE pages SET lft = {shift} WHERE lft >= {left}",
+        f"UPDATE pages SET lft = lft + 2 WHERE lft >= {left}",
         f"INSERT INTO pages (title, lft) VALUES ({{user}}, {left})",
         "COMMIT",
     ]
     return "; ".join(f"| {call}" if held and call.startswith(held) else call for call in calls)
 
 
-SHIFTS = ["lft + 2", "CASE WHEN lft > 1 THEN lft + 2 ELSE lft END"]
-
-
-@pytest.mark.parametrize("shift", SHIFTS)
-def test_equal_numbers_are_sound_if_the_update_that_was_held_shifts_one(shift: str) -> None:
-    pair = TwoRequests((add_page("{run}", shift=shift), add_page("{run1}", shift=shift)))
-    assert pair.race(add_page("{run}", "UPDATE", shift), add_page("{run}", shift=shift)) is None
-
-
-@pytest.mark.parametrize("shift", SHIFTS)
-@pytest.mark.parametrize("is_mysql", [False, True])
-def test_an_update_that_has_waited_for_a_commit_shifts_its_new_row_only_in_mysql(shift: str, is_mysql: bool) -> None:
-    pair = TwoRequests((add_page("{run}", shift=shift), add_page("{run1}", shift=shift)), is_mysql=is_mysql)
-    judgment = pair.race(add_page("{run}", "COMMIT", shift), add_page("{run}", "UPDATE", shift))
-    assert judgment is None if is_mysql else differences(judgment) == [("lft", Aspect.DISTINCT_NUMBERS)]
-
-
 def test_a_read_of_the_first_request_after_its_commit_does_not_excuse_the_second() -> None:
     def send(number: str, held_at: str = "") -> str:
-        return f"{add_page(number, held_at, SHIFTS[0])}; SELECT * FROM pages"
+        return f"{add_page(number, held_at)}; SELECT * FROM pages"
 
     pair = TwoRequests((send("{run}"), send("{run1}")))
     judgment = pair.race(send("{run}", "COMMIT"), send("{run}", "UPDATE"))
@@ -329,12 +288,6 @@ def test_a_read_after_a_lock_is_stale_if_mysql_has_a_snapshot(first_read: str, i
     judgment = pair.race(send("{run}", at_insert="|"), send("{run}", at_lock="|"))
     has_snapshot = is_mysql and first_read == READ
     assert differences(judgment) == [("number", Aspect.DISTINCT_NUMBERS)] if has_snapshot else judgment is None
-
-
-def test_equal_numbers_are_sound_if_a_later_update_shifts_one() -> None:
-    shift = "UPDATE bills SET number = number + 1 WHERE owner <> {user}"
-    pair = TwoRequests((f"{bill('{run}')}; {shift}", f"{bill('{run1}')}; {shift}"))
-    assert pair.race(f"{bill('{run}', '|')}; {shift}", f"{bill('{run}')}; {shift}") is None
 
 
 # ---- Rows, calls and mails
@@ -417,17 +370,6 @@ def test_a_race_is_compared_with_the_order_that_has_its_statuses() -> None:
     assert differences(pair.race(f"{READ}; | {PAY} -> 409", f"{READ}; {COMPLETE}")) == [("payments", Aspect.COUNT)]
 
 
-@pytest.mark.parametrize("conflict", [f"{OPEN} -- no row", f"{OPEN} -- rejected", READ])
-def test_a_refused_request_may_make_up_for_what_it_has_stored_before_it_has_noticed_the_other(conflict: str) -> None:
-    pair = TwoRequests((f"{READ}; {PAY}; {OPEN}", f"{READ}; {COMPLETE}"), (f"{READ}; {COMPLETE}", f"{READ} -> 409"))
-
-    def race(last_call: str) -> Judgment:
-        return pair.race(f"{READ}; | {PAY}; {conflict}; {last_call} -> 409", f"{READ}; {COMPLETE}")
-
-    assert is_note(race(update("state = 'failed'", "payments")))
-    assert differences(race("INSERT INTO audit_log (a) VALUES (1)")) == [("payments", Aspect.COUNT)]
-
-
 def test_a_second_charge_may_be_refunded() -> None:
     assert is_note(edits("charge").race(f"{READ}; | {OPEN}; charge; refund", f"{READ}; {TITLE}; charge"))
 
@@ -463,13 +405,6 @@ def test_only_what_all_serial_runs_agree_on_counts() -> None:
     pair = edits(PAY)
     pair.run_in_sequence(LATER, f"{READ}; {TITLE}; {PAY}", f"{READ}; {OPEN}; {PAY}; {PAY}")
     assert pair.race(f"{READ}; | {OPEN}; {PAY}", f"{READ}; {TITLE}; {PAY}") is None
-
-
-def test_the_serial_runs_may_agree_by_chance_on_a_write_that_only_some_clean_runs_make() -> None:
-    pair = edits()
-    profile = pair.knowledge.profiles[EARLIER]
-    pair.knowledge.profiles[EARLIER] = replace(profile, occasional_calls=frozenset({("db", "INSERT payments")}))
-    assert is_note(pair.race(f"{READ}; | {OPEN}; {PAY}", f"{READ}; {TITLE}"))
 
 
 def test_a_serial_run_that_has_failed_is_no_control() -> None:

@@ -524,26 +524,6 @@ def test_a_key_that_never_varies_must_be_the_same_after_a_retry(column: str, is_
     assert isinstance(judgment, Weakness) == is_finding
 
 
-def test_a_value_on_which_only_the_serial_runs_agree_may_differ_after_a_retry() -> None:
-    calls = [write("INSERT accounts"), write("INSERT mails")]
-
-    def with_color(run: int) -> RowChanges:
-        return rows(inserted("accounts"), inserted("mails", color="red" if run else "blue"))
-
-    service = ServiceWithRows(calls, [], with_color, with_color)
-
-    assert is_note(service.with_rows(with_color(0)).retry(calls, calls[1:]))
-
-
-def test_a_retry_may_fill_a_column_that_is_usually_empty() -> None:
-    calls = [write("INSERT accounts"), write("INSERT mails")]
-    usual = rows(inserted("accounts", restored_at=None), inserted("mails"))
-    service = ServiceWithRows(calls, [], lambda _: usual, lambda _: usual)
-    found = rows(inserted("accounts", restored_at="2030-01-01"), inserted("mails"))
-
-    assert is_note(service.with_rows(found).retry(calls, calls[1:]))
-
-
 def test_the_row_of_a_failed_attempt_may_differ_from_that_of_a_second_success() -> None:
     calls = [ENTRY, write("UPDATE carts", state="closed")]
     paid = inserted("entries", status="paid")
