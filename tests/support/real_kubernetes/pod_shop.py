@@ -32,8 +32,17 @@ class PodShop:
     def __init__(self, cluster: PodCluster) -> None:
         self._cluster = cluster
         self._network = cluster.node_network()
-        # Through this Unix socket, the user of the node's peer needs no token.
-        self._socket = next(Path(f"/proc/{cluster.node_peer_pid()}/root/run/raftchaos").glob("*-*.sock"))
+        self._known_socket: Path | None = None
+
+    @property
+    def _socket(self) -> Path:
+        """The Unix socket of the node's peer, through which its user needs no token. It moves if the peer is killed."""
+        if self._known_socket is None or not self._known_socket.exists():
+            folder = Path(f"/proc/{self._cluster.node_peer_pid()}/root/run/raftchaos")
+            self._known_socket = next(folder.glob("*-*.sock"), None)
+        if self._known_socket is None:
+            raise ConnectionRefusedError("the peer of the node has not opened its socket yet")
+        return self._known_socket
 
     def start(self) -> None:
         """Start two `web` pods and their service, and wait until they respond."""
