@@ -32,7 +32,6 @@ from raftchaos.scan.history.effects import count_calls, count_distinct_writes, n
 from raftchaos.scan.history.essential_writes import essential_writes, is_live_notification
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.row_effects import has_indirect_changes, rows_show
-from raftchaos.scan.history.sequences import only_takes_number
 from raftchaos.scan.history.serializability.single_send import SingleSendRows
 from raftchaos.scan.history.writes import commit_points, is_job, is_outside_write, resource_of, surely_writes
 from raftchaos.scan.model import harms
@@ -171,7 +170,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             continue
         is_minor = may_notify or (may_query and classification.role.may_be_lost)
         is_proven = is_certain and surely_writes(write, profile) and not _is_unknown(write)
-        if is_minor or only_takes_number(write, profile) or not is_proven:
+        if is_minor or knowledge.classifier.only_takes_number(write, profile) or not is_proven:
             judgment = MAY_BE_REPEATABLE
             continue
         severity = harms.RECORD_WRONG if is_record(write) else harms.DATA_DOUBLED
@@ -249,7 +248,8 @@ def _stored_twice(comparison: EffectComparison, delivery: Call, knowledge: Knowl
     counts = count_distinct_writes(writes)
     for usual in essential_writes(profile, knowledge.classifier):
         is_data = knowledge.classifier.classify(usual.example, profile).role is Role.DATA
-        is_work = resource_of(usual.example) != resource_of(delivery) and not only_takes_number(usual.example, profile)
+        takes_number = knowledge.classifier.only_takes_number(usual.example, profile)
+        is_work = resource_of(usual.example) != resource_of(delivery) and not takes_number
         if is_data and is_work and counts[usual.key] > profile.all_calls[usual.key].max_count:
             return usual.example.name
     return None

@@ -19,7 +19,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, ValueKind, WriteOperation
-from raftchaos.scan.model.profiles import Background, CallKey, RequestProfile, call_key
+from raftchaos.scan.history.sequences import id_counters_of, numbers_in, updates_before_inserts
+from raftchaos.scan.model.profiles import Background, CallKey, ColumnKey, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import Basis, Classification, Role, TableOverrides
 
@@ -163,6 +164,8 @@ class Classifier:
     queues: frozenset[str] = frozenset()
     shown_tables: frozenset[str] = frozenset()
     """The tables that reading requests use."""
+    id_counters: frozenset[ColumnKey] = frozenset()
+    """The columns that hand out the IDs of new rows; see `raftchaos.scan.history.sequences`."""
 
     @classmethod
     def of(cls, profiles: Sequence[RequestProfile], background: Background, overrides: TableOverrides) -> Classifier:
@@ -190,6 +193,7 @@ class Classifier:
             shared_tables=frozenset(table for (_, table), count in writers.items() if count >= _MIN_HISTORY_WRITERS),
             queues=frozenset(table for each in profiles for table in _queues_of(each, profiles, background)),
             shown_tables=tables_used_by(call for each in profiles if not each.writes for call in each.last_calls),
+            id_counters=id_counters_of(profiles),
         )
 
     def classify_table(self, table: str, request: RequestProfile | None = None) -> Classification:
@@ -233,6 +237,20 @@ class Classifier:
     def is_record(self, write: Call, request: RequestProfile) -> bool:
         """Return whether a write only keeps a record about data, so that a wrong one does little harm."""
         return self.classify(write, request).role in (Role.BOOKKEEPING, Role.HISTORY)
+
+    def is_sequence(self, column: ColumnKey, request: RequestProfile) -> bool:
+        """Return whether a request takes numbers from a column, so that a further step only leaves a gap."""
+        if column in request.sequences:
+            return True
+        if column not in self.id_counters:
+            return False
+        return any(column in numbers_in(update) for update, _ in updates_before_inserts(request.last_calls))
+
+    def only_takes_number(self, write: Call, request: RequestProfile) -> bool:
+        """Return whether a write changes a sequence of its request, and besides that at most a time."""
+        values = ((change.table, each) for change in write.changes for each in change.assignments)
+        columns = {(write.proxy, table, each.column) for table, each in values if each.kind is not ValueKind.TIME}
+        return bool(columns) and all(self.is_sequence(column, request) for column in columns)
 
     def is_write_of_readers(self, write: Call, table: str | None = None) -> bool:
         """Return whether a reading request writes the same columns, of a table whose role the user has not named."""

@@ -109,6 +109,14 @@ class RowEffect:
         """Return the changes of a column in rows that existed before, except from one time to another."""
         return list(filter(_is_update, self.cells(column, WriteOperation.UPDATE)))
 
+    def follows_key(self, column: Quantity) -> bool:
+        """Return whether a column was updated, and only to values that the same run has stored as a key."""
+        keys = set()
+        for cells in self._cells.values():
+            keys |= {cell.after.digest for cell in cells if cell.is_changed and cell.after.kind is CellKind.REFERENCE}
+        updates = self.updates(column)
+        return bool(updates) and all(update.after.digest in keys for update in updates)
+
     def has_new_time(self, column: Quantity) -> bool:
         """Return whether a column has changed from one time to another, which no two runs have in common."""
         return any(cell.is_changed and not _is_update(cell) for cell in self.cells(column, WriteOperation.UPDATE))

@@ -6,15 +6,18 @@ stores a number in another table. The trace has no results, so that number is ma
 - The counter grows by one, and is read back. The number differs in each send if all share the counter, and is the same
   in each if every send has a counter of its own.
 - All sends share the counter, and set it to the very number that they then store.
+
+A sequence is a *counter of IDs* if requests select rows by the column that gets its number. Other requests take their
+IDs from it too, even if their own trace cannot show that, as when they reserve several for one INSERT.
 """
 
 from __future__ import annotations
 
 import itertools
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
-from raftchaos.proxy.results.calls import Call, Change, ValueKind, WriteOperation
+from raftchaos.proxy.results.calls import Call, Change, ConditionKind, ValueKind, WriteOperation
 from raftchaos.scan.model.profiles import ColumnKey, RequestProfile
 from raftchaos.scan.model.transactions import returns_data
 
@@ -44,11 +47,41 @@ def sequences_in(calls_per_send: Sequence[Sequence[Call]]) -> frozenset[ColumnKe
     return frozenset(sequences)
 
 
-def only_takes_number(write: Call, profile: RequestProfile) -> bool:
-    """Return whether a write changes a sequence of its request, and besides that at most a time."""
-    values = ((change.table, each) for change in write.changes for each in change.assignments)
-    columns = {(write.proxy, table, each.column) for table, each in values if each.kind is not ValueKind.TIME}
-    return bool(columns) and columns <= profile.sequences
+def id_counters_of(profiles: Sequence[RequestProfile]) -> frozenset[ColumnKey]:
+    """Return the sequences whose number a request stores in a column by which any request selects rows."""
+    keys: set[ColumnKey] = set()
+    for profile in profiles:
+        for call in profile.last_calls:
+            equalities = (test for test in call.conditions if test.kind is ConditionKind.EQUAL)
+            keys.update((call.proxy, test.table, test.column) for test in equalities)
+    counters = set()
+    for profile in profiles:
+        for update, insert in updates_before_inserts(profile.last_calls):
+            new_keys = {digest for column, digest in numbers_in(insert).items() if column in keys}
+            for counter, digest in numbers_in(update).items():
+                if counter in profile.sequences and digest in new_keys:
+                    counters.add(counter)
+    return frozenset(counters)
+
+
+def updates_before_inserts(calls: Iterable[Call]) -> list[tuple[Call, Call]]:
+    """Return each update whose next write adds rows, together with that write."""
+    writes = (call for call in calls if call.changes)
+    return [
+        (write, next_write)
+        for write, next_write in itertools.pairwise(writes)
+        if write.updated_columns and next_write.changes[0].operation is WriteOperation.INSERT
+    ]
+
+
+def numbers_in(write: Call) -> dict[ColumnKey, str]:
+    """Return the digest of each number that a write stores, by its column."""
+    numbers = {}
+    for change in write.changes:
+        for assignment in change.assignments:
+            if assignment.kind is ValueKind.NUMBER:
+                numbers[write.proxy, change.table, assignment.column] = assignment.digest
+    return numbers
 
 
 def _is_read_back(write: Call, change: Change, calls: Sequence[Call], later_write: Call) -> bool:

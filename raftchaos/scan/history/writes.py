@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, WriteOperation
 from raftchaos.scan.history.classifier import is_query
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
@@ -35,6 +35,11 @@ def is_outside_write(call: Call) -> bool:
 def is_lasting_write(write: Call) -> bool:
     """Return whether a write goes to a database or leaves the service, unlike that of a cache."""
     return traits_of(write.protocol).is_database or is_outside_write(write)
+
+
+def is_deletion(write: Call) -> bool:
+    """Return whether a write removes rows, documents or keys."""
+    return any(change.operation is WriteOperation.DELETE for change in write.changes)
 
 
 def may_manage_queue(call: Call) -> bool:

@@ -9,15 +9,17 @@ from typing import Final
 from raftchaos.common.records.record import Finite, Text
 from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind, WriteOperation
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Weakness
+from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.row_effects import rows_show
+from raftchaos.scan.history.sequences import numbers_in, updates_before_inserts
 from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, certain
 from raftchaos.scan.history.serializability.baselines import Baseline, CopyBaseline
 from raftchaos.scan.history.serializability.comparison import UNFINISHED_KINDS, Comparison, CopyComparison
 from raftchaos.scan.history.serializability.runs import Run
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
-from raftchaos.scan.history.writes import is_job, stored_writes
+from raftchaos.scan.history.writes import is_deletion, is_job, stored_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.harms import Severity
@@ -301,24 +303,39 @@ def severity_of(anomaly: Anomaly, comparison: Comparison[Baseline]) -> Severity:
         return harms.RECORD_WRONG
     if isinstance(comparison.baseline, CopyBaseline) and _is_unused_row(anomaly, comparison.run, comparison.baseline):
         return harms.UNUSED_ROW
-    if _is_spare_row_of_routine(anomaly, comparison):
+    if _is_spare_row(anomaly, comparison):
         return harms.WORK_UNEVEN
     return harms.SIDE_EFFECT_WRONG if anomaly.quantity.measure is Measure.MESSAGES else harms.DATA_CONTRADICTORY
 
 
-def _is_spare_row_of_routine(anomaly: Anomaly, comparison: Comparison[Baseline]) -> bool:
-    """Return whether a routine has added a row of unknown purpose and without an amount, such as a token to sync with.
+def _is_spare_row(anomaly: Anomaly, comparison: Comparison[Baseline]) -> bool:
+    """Return whether a race has added a row that no request uses, and that has no amount.
 
-    Two successes where a sequence refuses one show that the row matters.
+    A routine may add a token to sync with, and a deletion a task to clean up. Two successes where a sequence refuses
+    one show that the row matters.
     """
     rows = anomaly.quantity
     run = comparison.run
-    is_surplus = anomaly.is_only_in_rows and anomaly.kind is AnomalyKind.DUPLICATE and rows.measure is Measure.ROWS
-    if not is_surplus or comparison.baseline.classifier.classify_table(rows.name).basis is not Basis.GUESS:
+    classifier = comparison.baseline.classifier
+    is_surplus = anomaly.kind is AnomalyKind.DUPLICATE and rows.measure is Measure.ROWS
+    if not is_surplus or not run.is_race or classifier.classify_table(rows.name).basis is not Basis.GUESS:
         return False
+    if all(serial.statuses != run.statuses for serial in comparison.baseline.serial_runs):
+        return False
+    if (insert := run.effect.last_write(rows, WriteOperation.INSERT)) is not None:
+        return _is_tombstone(insert, run.effect.all_writes, classifier)
     is_named = any(rows.name in write.tables_written for write in run.effect.all_writes)
-    has_usual_statuses = any(serial.statuses == run.statuses for serial in comparison.baseline.serial_runs)
-    return run.is_race and has_usual_statuses and not is_named and not _new_number_columns(rows, run)
+    return anomaly.is_only_in_rows and not is_named and not _new_number_columns(rows, run)
+
+
+def _is_tombstone(insert: Call, writes: Sequence[Call], classifier: Classifier) -> bool:
+    """Return whether a new row has the ID of a deleted one, and no other number than an ID of its own."""
+    deleted_ids = {condition.digest for write in filter(is_deletion, writes) for condition in write.conditions}
+    numbers = list(numbers_in(insert).values())
+    other_numbers = [number for number in numbers if number not in deleted_ids]
+    previous_updates = (update for update, write in updates_before_inserts(writes) if write is insert)
+    has_own_id = any(numbers_in(update).keys() & classifier.id_counters for update in previous_updates)
+    return len(other_numbers) < len(numbers) and len(other_numbers) <= (1 if has_own_id else 0)
 
 
 def _is_unused_row(anomaly: Anomaly, run: Run, baseline: CopyBaseline) -> bool:

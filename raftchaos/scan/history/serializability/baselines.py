@@ -97,7 +97,8 @@ class Baseline(ABC):
 
     def is_sequence(self, quantity: Quantity) -> bool:
         """Return whether a column hands out numbers, which may have gaps."""
-        return any((*quantity.table, quantity.column) in profile.sequences for profile in self.own_profiles)
+        column = (*quantity.table, quantity.column or "")
+        return any(self.classifier.is_sequence(column, profile) for profile in self.own_profiles)
 
     def may_grow(self, quantity: Quantity, write: Call) -> bool:
         """Return whether each attempt may add to a quantity, as to a log, a queue, or a sequence with gaps."""

@@ -117,7 +117,12 @@ class ReadingComparison:
             return self._count_anomaly(quantity)
         effects = (self._actual, *self._serial_effects)
         is_updated = any(effect.cells(quantity, WriteOperation.UPDATE) for effect in effects)
-        return (self._update_anomaly(quantity) if is_updated else None) or self._new_value_anomaly(quantity)
+        anomaly = self._update_anomaly(quantity) if is_updated else None
+        # A number that repeats a key, as the position of the newest event does, has the gaps of that key's sequence.
+        may_be_gap = anomaly and anomaly.aspect is Aspect.AMOUNT and anomaly.kind is not AnomalyKind.LOST_UPDATE
+        if may_be_gap and all(effect.follows_key(quantity) for effect in effects):
+            anomaly = None
+        return anomaly or self._new_value_anomaly(quantity)
 
     # ---- The number of rows
 

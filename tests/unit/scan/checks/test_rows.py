@@ -375,6 +375,19 @@ def test_a_gap_in_the_sequence_of_a_foreign_key_is_no_difference() -> None:
     assert service.with_rows(found).race(ENTRY, [ENTRY]) is None
 
 
+@pytest.mark.parametrize(("newest_id", "is_weakness"), [(103, False), (102, True)])
+def test_a_number_that_repeats_a_new_key_has_the_gaps_of_its_sequence(newest_id: int, is_weakness: bool) -> None:
+    def change(start: int, end: int, entry_id: int) -> RowChanges:
+        return rows(inserted("entries", entry_id=entry_id), updated("accounts", position=(start, end)))
+
+    def usual(run: int) -> RowChanges:
+        return change(10 * run, 10 * run + 2, 10 * run + 2)
+
+    service = ServiceWithRows([PROCEDURE], [], usual, usual).with_rows(change(100, 103, newest_id))
+
+    assert isinstance(service.retry([PROCEDURE], [PROCEDURE], fault="lose_reply"), Weakness) == is_weakness
+
+
 def test_a_table_that_the_background_has_written_is_not_judged_by_its_rows() -> None:
     service = with_trigger().with_rows(rows(inserted("entries"), inserted("entries"), balance(5)))
     history = service.race_history(ENTRY, [ENTRY])

@@ -2,18 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import pytest
 from msgspec import structs
 
-from raftchaos.proxy.results.calls import Assignment, Call, Change, ValueKind, WriteOperation
-from raftchaos.scan.history.sequences import sequences_in
+from raftchaos.proxy.results.calls import (
+    Assignment,
+    Call,
+    Change,
+    ConditionKind,
+    RowCondition,
+    ValueKind,
+    WriteOperation,
+)
+from raftchaos.scan.checks.framework.check import Weakness
+from raftchaos.scan.history.classifier import Classifier
+from raftchaos.scan.history.sequences import id_counters_of, sequences_in
 from raftchaos.scan.history.serializability.anomalies import AnomalyKind
 from raftchaos.scan.model.cases import NotTested
-from tests.support.repeated_requests import Service, anomalies, write
-from tests.support.scan_traces import call, in_sequence
+from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.model.profiles import Background
+from raftchaos.scan.model.roles import NO_OVERRIDES
+from tests.support.repeated_requests import READ, Service, anomalies, write
+from tests.support.scan_traces import call, in_sequence, profile
 
 COUNTER = ("postgresql", "shows", "seat")
 READ_BACK = call("postgresql", "SELECT shows", tables_read=("shows",))
@@ -79,3 +92,83 @@ def test_a_second_ticket_is_a_finding_beside_a_sequence() -> None:
     service = box_office([increment(), ticket(1)], is_sequence=True)
     judgment = service.retry([increment(), ticket(1), increment()], [increment(), ticket(2)])
     assert anomalies(judgment) == [(AnomalyKind.DUPLICATE, "tickets")]
+
+
+# ---- Counters of IDs
+
+NEXT_ID = ("postgresql", "ids", "next")
+HOST_ID = 7
+
+
+def next_id(number: int) -> Call:
+    return write("UPDATE ids", next=number)
+
+
+def by_host_id(statement: Call) -> Call:
+    condition = RowCondition("hosts", "host_id", ConditionKind.EQUAL, str(HOST_ID))
+    return structs.replace(statement, conditions=(condition,))
+
+
+DELETE_HOST = by_host_id(write("DELETE hosts"))
+MISSED_DELETION = structs.replace(DELETE_HOST, rows_changed=0)
+
+
+def beside_creation(usual: list[Call], second: Sequence[Call] = (), second_status: int = 200) -> Service:
+    """Return a service in which another request shows that `NEXT_ID` hands out the IDs of hosts."""
+    service = Service(usual, second, second_status)
+    creation = profile("POST /hosts", [next_id(HOST_ID), write("INSERT hosts", host_id=HOST_ID)])
+    profiles = [replace(creation, sequences=frozenset([NEXT_ID])), service.profile]
+    service.baseline.classifier = Classifier.of(profiles, Background(), NO_OVERRIDES)
+    return service
+
+
+def race_of_deletions(second_status: int = 200, **values: int) -> Weakness:
+    """Judge two deletions at once, each of which reserves eight IDs for rows with the given values."""
+
+    def work(last_id: int) -> list[Call]:
+        return [next_id(last_id), write("INSERT chores", chore_id=last_id - 7, **values)]
+
+    service = beside_creation([READ, *work(108), DELETE_HOST], second_status=second_status)
+    held, *rest = work(124)
+    judgment = service.race(held, [*work(116), DELETE_HOST], after_release=[*rest, MISSED_DELETION])
+    assert isinstance(judgment, Weakness), judgment
+    return judgment
+
+
+def test_a_counter_of_ids_may_have_gaps_in_every_request_that_adds_rows() -> None:
+    weakness = race_of_deletions(host=HOST_ID)
+
+    assert anomalies(weakness) == [(AnomalyKind.DUPLICATE, "chores")]
+    assert weakness.severity is Severity.MEDIUM
+
+
+@pytest.mark.parametrize(
+    ("second_status", "values"),
+    [
+        pytest.param(200, {"host": HOST_ID, "refund": 50}, id="an amount"),
+        pytest.param(200, {}, id="no deleted ID"),
+        pytest.param(404, {"host": HOST_ID}, id="refused in sequence"),
+    ],
+)
+def test_only_a_mere_record_of_a_deletion_may_be_spare(second_status: int, values: dict[str, int]) -> None:
+    assert race_of_deletions(second_status, **values).severity is Severity.HIGH
+
+
+def test_a_number_by_which_nothing_is_selected_is_a_sequence_only_in_its_own_request() -> None:
+    deposit = profile("POST /deposits", [next_id(5), write("INSERT entries", balance=5)])
+
+    assert not id_counters_of([replace(deposit, sequences=frozenset([NEXT_ID]))])
+
+
+def test_an_id_that_is_handed_out_twice_is_high() -> None:
+    def creation(number: int) -> list[Call]:
+        return [by_host_id(READ), next_id(number), write("INSERT hosts", host_id=number)]
+
+    service = beside_creation(creation(1), creation(2))
+    assert service.baseline.classifier.is_sequence(NEXT_ID, service.profile)
+    _, held, insert = creation(3)
+
+    judgment = service.race(held, creation(3), after_release=[insert])
+
+    assert (AnomalyKind.LOST_UPDATE, "ids") in anomalies(judgment)
+    assert judgment.severity is Severity.HIGH
