@@ -169,6 +169,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         if classification == Classification(Role.BOOKKEEPING, Basis.OPTION):
             continue
         is_minor = may_notify or (may_query and classification.role.may_be_lost)
+        is_minor = is_minor or comparison.is_surplus_deleted(write, times_sent - 1)
         is_proven = is_certain and surely_writes(write, profile) and not _is_unknown(write)
         if is_minor or knowledge.classifier.only_takes_number(write, profile) or not is_proven:
             judgment = MAY_BE_REPEATABLE

@@ -118,7 +118,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             continue
         has_late_reply = history.trial.has_fault("blackhole") and interrupted.outcome is CallOutcome.ANSWERED
         has_outlived = has_late_reply and _continues_after_rollback(comparison, writes, knowledge)
-        if not (has_outlived or _ignores_boundary(comparison, interrupted)):
+        if comparison.is_repaired(missing.keys()) or not (has_outlived or _ignores_boundary(comparison, interrupted)):
             judgment = MAY_BE_INTENDED
             continue
         rows = knowledge.rows_of_send(history)

@@ -9,7 +9,8 @@ It is a weakness if the retries stay blocked, if work is missing, or if more is 
 So are new rows with other values than a single request gives them, as when a retry takes its own work for older data.
 
 Not a finding: a write without which the request also succeeds, a second pending record, a compensating call, a message
-about committed data that goes out twice, a lock that seems to expire, and a session that the crash has ended.
+about committed data that goes out twice, a lock that seems to expire, a session that the crash has ended, and a missing
+write that a later step of the flow makes.
 
 The scan waits only so long. Work that a job completes minutes later, and a claim that expires after `--timeout`, can be
 reported as unfinished.

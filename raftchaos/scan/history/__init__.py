@@ -7,5 +7,6 @@
 - `effects` compares them with those of a normal run, and `later_work` counts those that follow a response.
 - `effect_comparison` finds the writes that one send under faults has lost or repeated.
 - `serializability` compares the `totals` of a race, a retry or a redelivery with those of serial runs.
+- `repairs` finds the differences that the later steps of a flow correct.
 - `stale_reads` finds the reads on which a race has relied.
 """

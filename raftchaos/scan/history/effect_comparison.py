@@ -11,14 +11,14 @@ that may have continued after its transaction had timed out.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from typing import NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, ValueKind, WriteOperation
 from raftchaos.scan.history.effects import Effects, count_calls, values_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import is_job, is_outside_write, resource_of, stored_writes
-from raftchaos.scan.model.profiles import SETUP_KINDS, RequestProfile, UsualWrite, call_key
+from raftchaos.scan.model.profiles import SETUP_KINDS, CallKey, RequestProfile, UsualWrite, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.trials import ProcedureName
 
@@ -108,8 +108,21 @@ class EffectComparison:
         fixed_columns = {value.column for value in usual.fixed_values}
         return all(value in usual.fixed_values for value in values_of([write]) if value.column in fixed_columns)
 
+    def is_repaired(self, missing_writes: Set[CallKey]) -> bool:
+        """Return whether the later steps of the flow make all of some missing writes."""
+        return self.history.repair is not None and bool(missing_writes) and missing_writes <= self.history.repair.writes
+
+    def is_surplus_deleted(self, write: Call, surplus_count: int) -> bool:
+        """Return whether the later steps of the flow delete the rows that some repetitions of a write have added."""
+        if self.history.repair is None or write.rows_changed is None or write.further_changes or write.change is None:
+            return False
+        surplus = ((write.proxy, write.change.table), surplus_count * write.rows_changed)
+        return write.change.operation is WriteOperation.INSERT and surplus in self.history.repair.deleted_rows
+
     def is_made_up_later(self) -> bool:
-        """Return whether the missing writes only sweep stored rows, and a later send has swept more than usual."""
+        """Return whether later steps make the missing writes, or those sweep rows, and a later send has swept more."""
+        if self.is_repaired({write.key for write in self.missing}):
+            return True
         usual_rows = {write.key: write.rows for write in self.missing if write.rows is not None}
         later = (write for write in stored_writes(self.history.later_calls) if call_key(write) in usual_rows)
         is_sweep = all(_is_mark(write.example) and not write.has_request_data for write in self.missing)

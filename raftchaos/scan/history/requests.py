@@ -130,6 +130,16 @@ class Recovery:
 
 
 @dataclass(frozen=True)
+class Repair:
+    """What the later steps of a flow correct after a trial; see `raftchaos.scan.history.repairs`."""
+
+    writes: frozenset[tuple[str, str]] = frozenset()
+    """The dependency and the name of each missing write that they make."""
+    deleted_rows: frozenset[tuple[tuple[str, str], int]] = frozenset()
+    """Each table from which they delete, with the number of those rows."""
+
+
+@dataclass(frozen=True)
 class History:
     """The events of one trial. The fields that its procedure does not fill keep their defaults."""
 
@@ -168,6 +178,8 @@ class History:
     """Whether the proxies could record every call."""
     reported_calls: tuple[Call, ...] = ()
     """The calls that the report shows if `calls` is empty. They are not attributed well enough for a judgment."""
+    repair: Repair | None = None
+    """What later steps were seen to correct after a trial with the same result. `Knowledge.attributed` sets it."""
 
     # ---- Of `ProcedureName.READ_BACK` and `ProcedureName.REFILL`
     wrong_responses: tuple[WrongResponse, ...] | None = None

@@ -1,7 +1,8 @@
 """The kinds of harm that a weakness can do, and the severity of each. This is the only place that rates them.
 
 A built-in check names the harm that its trial has *shown*, and not what might follow from it. If a sound service could
-have caused the same trace, there is no harm to name, and the check gives a note. That also holds for a skipped number.
+have caused the same trace, there is no harm to name, and the check gives a note. Damage must also last to be high. So
+a skipped number gets only a note (`history.sequences`), and so does what a later step repairs (`history.repairs`).
 `docs/reference/scan.md` has the same list for users.
 """
 

@@ -12,7 +12,8 @@ from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.effects import left_behind, with_effect, with_known_writes
 from raftchaos.scan.history.later_work import queue_bookkeeping
-from raftchaos.scan.history.requests import History, is_accepted
+from raftchaos.scan.history.repairs import LaterSteps, TrialResult, repair_by, result_of
+from raftchaos.scan.history.requests import History, Repair, is_accepted
 from raftchaos.scan.history.row_effects import with_row_changes
 from raftchaos.scan.history.serializability.baselines import CopyBaseline, PairBaseline
 from raftchaos.scan.history.serializability.comparison import Comparison
@@ -101,6 +102,7 @@ class Knowledge:
     _baselines: dict[str, CopyBaseline] = field(default_factory=dict)
     _destinations: Destinations = field(default_factory=Destinations)
     _handshakes: tuple[Call, ...] = ()
+    _repairs: dict[TrialResult, Repair | None] = field(default_factory=dict)
     # These indexes keep the time for planning in proportion to the number of requests.
     _past_by_request: dict[str, dict[bytes, PastTrial]] = field(default_factory=dict)
     _past_by_call: dict[CallKey, dict[bytes, PastTrial]] = field(default_factory=dict)
@@ -179,14 +181,26 @@ class Knowledge:
             case DroppedRequests(names=names):
                 self.dropped_requests.update(names)
                 self._independent_profiles.clear()
-            case History() if observation.trial.is_repetition:
-                self._note_optional_writes(self.attributed(observation))
+            case LaterSteps(history=history):
+                repair = repair_by(observation, self.profiles, self.background)
+                self._repairs[result_of(history, self.profiles)] = repair
             case History():
-                self._destinations.note_trial(observation, self.profiles[observation.trial.request])
-                self.remember(self.attributed(observation))
+                self._note_trial(observation)
+
+    def _note_trial(self, history: History) -> None:
+        if history.trial.is_repetition:
+            self._note_optional_writes(self.attributed(history))
+        else:
+            self._destinations.note_trial(history, self.profiles[history.trial.request])
+            self.remember(self.attributed(history))
 
     def attributed(self, history: History) -> History:
-        """Return a history as the checks see it: without alerts, and with the writes to other destinations renamed."""
+        """Return a history as the checks see it.
+
+        It has its repair and no alerts, and the writes to other destinations are renamed.
+        """
+        if self._repairs:
+            history = replace(history, repair=self._repairs.get(result_of(history, self.profiles)))
         if history.trial.pair is not None:  # Two requests write to the destinations of both.
             return history
         return self._destinations.attribute(history, self.profiles[history.trial.request])

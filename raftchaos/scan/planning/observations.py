@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from raftchaos.proxy.results.calls import Call
+from raftchaos.scan.history.repairs import LaterSteps
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.profiles import Background, RequestTraits, Sample
 from raftchaos.scan.planning.background import BackgroundCall
@@ -87,6 +88,7 @@ Observation = (
     | SerialCopies
     | SerialPair
     | DroppedRequests
+    | LaterSteps
     | History
 )
 """Anything that changes the knowledge of a scan. A `History` is that of a trial which has taken effect."""

@@ -120,7 +120,7 @@ class Procedure(ABC):
             # The user's verification must see what the fault has left, and not what a repetition makes of that.
             may_repeat = not (self._knowledge.has_invariant and may_have_stored)
             self._health.recovery_watch.limit_polling(request.name, history.sent_at, history.responded_at)
-            if failure := await self._service.finish_flows(may_repeat=may_repeat):
+            if failure := await self._service.finish_flow_of(history, may_repeat=may_repeat):
                 history = replace(history, outcome=history.outcome.with_client_failure(failure))
         history = replace(history, recovery=await self._recover(history))
         timeout = self._knowledge.settings.timeout_seconds

@@ -11,6 +11,8 @@ from typing import Final
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.databases.reader import RowReader
 from raftchaos.scan.history.deviations import Verification
+from raftchaos.scan.history.repairs import LaterSteps, repair_by
+from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.model.cases import Gap, RequestDropped, ScanStopped, Site
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome
 from raftchaos.scan.model.profiles import RequestProfile
@@ -94,6 +96,20 @@ class ScannedService:
     async def finish_flows(self, *, may_repeat: bool = True) -> ClientFailure | None:
         """Let a paused flow end, and return the result of `FlowStep.tear_down`."""
         return await tear_down_flows(self.requests.values(), self.tracer, may_repeat=may_repeat)
+
+    async def finish_flow_of(self, history: History, *, may_repeat: bool = True) -> ClientFailure | None:
+        """Do the same as `finish_flows` right after a trial, and learn whether the later steps repair its data."""
+        responses: list[Response] = []
+        requests = self.requests.values()
+        failure = await tear_down_flows(requests, self.tracer, may_repeat=may_repeat, on_response=responses.append)
+        good_responses = tuple(itertools.takewhile(lambda response: response.outcome.is_good, responses))
+        if failure is None and good_responses and history.trial.faults and history.calls:
+            await self.tracer.refresh()
+            later = LaterSteps(history, good_responses, tuple(self.tracer.calls_since(good_responses[0].sent_at)))
+            # Most flows repair nothing, and their calls would only enlarge a recording.
+            if repair_by(later, self.knowledge.profiles, self.knowledge.background) is not None:
+                self.knowledge.observe(later)
+        return failure
 
     async def verify(self, *names: str, needs_later_work: bool = True) -> Verification | None:
         """Run the user's verification, if there is one. It may need the service, so these requests must work first."""

@@ -18,6 +18,7 @@ from raftchaos.scan.history.deployments import (
     StopHistory,
 )
 from raftchaos.scan.history.jobs import WorkerTrialResult
+from raftchaos.scan.history.repairs import LaterSteps
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.settings import ScanSettings, WorkerSettings
 from raftchaos.scan.planning import observations
@@ -69,6 +70,7 @@ ENTRY_TYPES: Final[dict[str, type]] = {
     "serial_copies": observations.SerialCopies,
     "serial_pair": observations.SerialPair,
     "dropped_requests": observations.DroppedRequests,
+    "later_steps": LaterSteps,
     "request_history": History,
     "worker_history": WorkerTrialResult,
     "deployment_history": DeploymentHistory,

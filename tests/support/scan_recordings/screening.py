@@ -15,6 +15,7 @@ from typing import Any
 from raftchaos.scan.checks.fail_open import MAY_FAIL_OPEN
 from raftchaos.scan.history.deployments import DeploymentHistory, ReadinessHistory, StartHistory, StopHistory
 from raftchaos.scan.history.jobs import WorkerTrialResult
+from raftchaos.scan.history.repairs import LaterSteps
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import AnyTrial
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
@@ -72,7 +73,7 @@ def publishable(entries: Sequence[Entry], scan: JudgedScan, planted_checks: Coll
 
 
 def _trial_of(value: Any) -> AnyTrial | None:
-    return value.history.trial if isinstance(value, SerialCopies) else getattr(value, "trial", None)
+    return value.history.trial if isinstance(value, SerialCopies | LaterSteps) else getattr(value, "trial", None)
 
 
 def _is_sensitive(value: Any, knowledge: Knowledge) -> bool:

@@ -43,7 +43,12 @@ UNKNOWN_RESULT: Final = NotTested(
     needs_verification=True,
 )
 
-
+REPAIRED_LATER: Final = NotTested(
+    "repaired_later",
+    "the request left its data incomplete or doubled, but a later step of the flow repaired that. Make sure that "
+    "nothing uses the data until then",
+    GapKind.NOTE,
+)
 NOTHING_STORED: Final = NotTested(
     "nothing_stored",
     "the request succeeded, although its failed call left none of its data stored. Let it fail, unless those writes "
@@ -110,7 +115,8 @@ def repetition_check(
             return UNKNOWN_RESULT
         judgment = judge(comparison, knowledge)
         # A difference that is never a finding cannot be the replayed one, and a log of attempts outlasts any fix.
-        if knowledge.is_replay and isinstance(judgment, NotTested) and judgment.code == _TOLERATED_DIFFERENCE:
+        is_tolerated = isinstance(judgment, NotTested) and judgment.code in (_TOLERATED_DIFFERENCE, REPAIRED_LATER.code)
+        if knowledge.is_replay and is_tolerated:
             judgment = None
         return judgment or (None if _is_complete(comparison) else repetitions.UNREADABLE_WRITE)
 
@@ -180,6 +186,9 @@ def note_on(comparison: Comparison[Baseline], anomalies: Sequence[Anomaly]) -> N
     """Return the note that doubtful anomalies get in place of a finding, or None if there are none."""
     if not anomalies:
         return None
+    anomalies = [anomaly for anomaly in anomalies if not comparison.is_repaired(anomaly)]
+    if not anomalies:
+        return REPAIRED_LATER
     undecided = [anomaly for anomaly in anomalies if not _is_tolerated(anomaly, comparison)]
     name = (undecided or anomalies)[0].quantity.name
     return NotTested(

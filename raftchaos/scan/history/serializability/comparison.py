@@ -34,6 +34,7 @@ from raftchaos.scan.history.serializability.row_judge import RowJudge
 from raftchaos.scan.history.serializability.runs import shortest_runs
 from raftchaos.scan.history.serializability.values import compare_values
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
+from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import Role
 
@@ -73,7 +74,7 @@ class Comparison(Generic[_Baseline_co]):
             anomaly = self._rows.decide(quantity, self._compare(quantity) if quantity in self._written else None)
             if anomaly is None or not self._matters(anomaly):
                 continue
-            anomaly = replace(anomaly, is_doubtful=not premises.hold_for(anomaly))
+            anomaly = replace(anomaly, is_doubtful=not premises.hold_for(anomaly) or self.is_repaired(anomaly))
             if anomaly.kind is AnomalyKind.UNBALANCED:
                 of_one_order.append(anomaly)
             else:
@@ -108,6 +109,19 @@ class Comparison(Generic[_Baseline_co]):
             return any(outcome.is_good for outcome in self.run.outcomes)
         is_optional = self.history.hold is None and quantity in self.baseline.optional  # A hold makes no write fail.
         return not (is_optional and anomaly.kind in UNFINISHED_KINDS)
+
+    def is_repaired(self, anomaly: Anomaly) -> bool:
+        """Return whether the later steps of the flow make a missing write, or delete the surplus rows."""
+        repair = self.history.repair
+        quantity = anomaly.quantity
+        if repair is None:
+            return False
+        if anomaly.kind is AnomalyKind.MISSING:
+            usual_writes = shortest_runs(self.orders)[-1].effect.writes.get(quantity) or [self.writes[quantity]]
+            return call_key(usual_writes[-1]) in repair.writes
+        if anomaly.kind is not AnomalyKind.DUPLICATE or quantity.measure is not Measure.ROWS:
+            return False
+        return (quantity.table, (anomaly.count or 0) - (anomaly.expected_count or 0)) in repair.deleted_rows
 
     # ---- Selecting anomalies
 

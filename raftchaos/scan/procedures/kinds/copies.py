@@ -83,7 +83,7 @@ class _SendingCopies(Procedure):
     async def finish(self, history: History, *, may_resend: bool = False) -> History:
         """Let the flow end. A copy that has succeeded after the faults shows the recovery, which saves a run."""
         trial = history.trial
-        flow_failure = await self._service.finish_flows(may_repeat=False)
+        flow_failure = await self._service.finish_flow_of(history, may_repeat=False)
         has_good_copy = any(copy.outcome.is_good for copy in history.copies)
         has_recovered = has_good_copy and flow_failure is None and self._health.exit_code() is None
         if has_recovered and not (trial.faults and self._may_have_left_damage(history)):
@@ -263,6 +263,6 @@ class Crash(Retry):
 
     async def finish(self, history: History, *, may_resend: bool = False) -> History:
         if history.trial.faults:
-            await self._service.finish_flows(may_repeat=False)
+            await self._service.finish_flow_of(history, may_repeat=False)
             await self._service.requests[history.trial.request].prepare()  # The kill may have ended its session.
         return await super().finish(history, may_resend=may_resend)

@@ -84,7 +84,7 @@ class PairRace(Procedure):
 
     async def finish(self, history: History, *, may_resend: bool = False) -> History:
         """Let the flow end. A held call breaks no connection, so only an exit calls for a recovery."""
-        await self._service.finish_flows()
+        await self._service.finish_flow_of(history)
         if self._health.exit_code() is not None:
             return replace(history, recovery=await self._health.recover(history.trial.request))
         if any(copy.outcome.is_good for copy in history.copies):
