@@ -46,7 +46,7 @@ _SINGLETONS: Final = frozenset(
     ["settings", "preferences", "options", "config", "configuration", "defaults", "permissions"]
 )
 """Nouns that stand for one record, which a POST changes."""
-_ACCOUNT_WORDS: Final = ("me", "self", "whoami", "current", "userinfo", "profile", "account", "user")
+_ACCOUNT_WORDS: Final = ("me", "self", "whoami", "current", "userinfo", "profile", "account", "user", "auth")
 """The last words of a path that returns the account of the caller, the most certain first."""
 _CREDENTIALS: Final = re.compile(
     r"\b(pass ?words?|passwd|tokens?|(log|sign) ?(in|out)\w*|refresh|auth\w*(?<!author)(?<!authors)|api ?keys?"

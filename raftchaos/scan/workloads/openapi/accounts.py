@@ -18,9 +18,9 @@ from raftchaos.scan.inputs.openapi.security import TokenRequest
 from raftchaos.scan.workloads.http.login import TokenLogin
 from raftchaos.scan.workloads.openapi import identifiers
 from raftchaos.scan.workloads.openapi.attempts import Goal
-from raftchaos.scan.workloads.openapi.flows import MAX_CONTENTS
+from raftchaos.scan.workloads.openapi.flows import MAX_CONTENTS, Flow
 from raftchaos.scan.workloads.openapi.resources import Resources
-from raftchaos.scan.workloads.openapi.steps import Step, Value
+from raftchaos.scan.workloads.openapi.steps import Step, Value, declare
 
 
 class NewAccount(NamedTuple):
@@ -28,8 +28,20 @@ class NewAccount(NamedTuple):
 
     sign_up: Step
     login: Step
+    read: Step
+    """The step that shows the account to its owner."""
     name: Value
     headers: dict[str, Value]
+
+    def sign_up_flow(self, origin: str) -> Flow:
+        """Return a flow in which only the sign-up gets faults. The first visit shows whether their damage lasts.
+
+        It goes on after a refused sign-up too: the login succeeds only with this run's password, and a read follows.
+        """
+        steps = (self.sign_up, self.login, self.read)
+        declared = declare(origin, steps, [self.sign_up])
+        roles = tuple(role._replace(needed_positions=role.needed_positions - {0}) for role in declared.roles)
+        return Flow(declared._replace(roles=roles), steps, [self.sign_up])
 
     def goals_for(self, document: Document, operations: Iterable[Operation]) -> list[Goal]:
         """Return the goals for those operations that can concern only this account."""
@@ -103,5 +115,6 @@ async def create_account(
     headers = {login.placement.name: token._replace(template=f"{login.placement.prefix}{token.template}")}
     read = await resources.find_step(Goal(reader.operation, Purpose.READ, headers=headers))
     current_name = str(step.samples[0].render(name.template))
-    is_confirmed = isinstance(read, Step) and (is_dry_run or current_name in read.samples[0].response.text.lower())
-    return NewAccount(sign_up, step, name, headers) if is_confirmed else None
+    if not isinstance(read, Step) or not (is_dry_run or current_name in read.samples[0].response.text.lower()):
+        return None
+    return NewAccount(sign_up, step, read, name, headers)

@@ -10,7 +10,7 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
-from raftchaos.scan.inputs.openapi import security
+from raftchaos.scan.inputs.openapi import intents, security
 from raftchaos.scan.inputs.openapi.catalog import Catalog
 from raftchaos.scan.inputs.openapi.document import Document, Operation
 from raftchaos.scan.inputs.plan import ScanPlan
@@ -21,7 +21,7 @@ from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
 from raftchaos.scan.results.scan_result import ScannedRequest, SkippedRequest
 from raftchaos.scan.workloads.http import readiness
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, OriginSession
-from raftchaos.scan.workloads.openapi.accounts import create_account
+from raftchaos.scan.workloads.openapi.accounts import NewAccount, create_account
 from raftchaos.scan.workloads.openapi.attempts import Attempts, Failure
 from raftchaos.scan.workloads.openapi.flows import Flow, FlowGenerator
 from raftchaos.scan.workloads.openapi.ledger import GeneratedRequest, Ledger
@@ -146,22 +146,35 @@ class FlowMaker:
 
     async def _generate(self) -> AsyncIterator[list[Flow]]:
         async for flows in self._generator.writing_flows():
-            yield flows
+            yield [await self._with_first_visit(flow) for flow in flows]
         await self._add_account_flows()
         await self._resources.clean_up()
         yield self._generator.take_new_flows()
         async for flows in self._generator.reading_flows():
             yield flows
 
+    async def _with_first_visit(self, flow: Flow) -> Flow:
+        """Return a lone sign-up as a flow in which the new account logs in and is read, and any other flow as it is."""
+        if len(flow.steps) > 1 or not intents.signs_up(flow.steps[0].operation):
+            return flow
+        account = await self._create_account()
+        await self._resources.clean_up()
+        if account is None or account.sign_up is not flow.steps[0]:
+            return flow
+        return account.sign_up_flow(flow.declared.origin)
+
+    async def _create_account(self) -> NewAccount | None:
+        login = self._session.token_login
+        # With any further credentials, a request of the new account might still act as the user's.
+        if login is None or self._plan.openapi_headers or has_own_login(self._session):
+            return None
+        return await create_account(self._document, login, self._resources, is_dry_run=self._plan.is_dry_run)
+
     async def _add_account_flows(self) -> None:
         """Let a new account try the operations that would change the user's own."""
-        login = self._session.token_login
         left_out = self._generator.left_out()
         on_account = [operation for operation, failure in left_out.items() if failure.gap is Gap.OWN_ACCOUNT]
-        # With any further credentials, a request of the new account might still act as the user's.
-        if not on_account or login is None or self._plan.openapi_headers or has_own_login(self._session):
-            return
-        account = await create_account(self._document, login, self._resources, is_dry_run=self._plan.is_dry_run)
+        account = await self._create_account() if on_account else None
         if account is not None:
             goals = account.goals_for(self._document, on_account)
             is_deleted = any(goal.operation.method == "DELETE" for goal in goals)

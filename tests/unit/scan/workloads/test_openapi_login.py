@@ -211,6 +211,7 @@ async def test_only_a_new_account_is_changed(tmp_path: Path, has_sign_up: bool) 
     assert ANN.user not in changed_users
     assert ({"PATCH /users/me", "DELETE /users/me"} <= generation.scanned) == has_sign_up
     if has_sign_up:
+        assert ["POST /users/signup", "(POST /login)", "(GET /users/me)"] in generation.flows
         generation = await api.generate(credentials=ANN, operations=OperationOptions(included=("DELETE /users/me",)))
         set_up = ["(POST /users/signup)", "(POST /login)", "(POST /notes)"]
         assert generation.flows == [[*set_up, "DELETE /users/me", "(DELETE /notes/{note_id})"]]
