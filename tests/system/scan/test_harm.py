@@ -1,4 +1,4 @@
-"""Scans of a service whose alerts and skipped numbers resemble duplicates, with a real PostgreSQL and mail server."""
+"""Scans of services whose alerts, skipped numbers and repairs resemble damage, with real databases and mail."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from aiosmtpd.smtp import Envelope
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.results.scan_result import ScanResult
 from tests.support.requirements import require_programs
-from tests.support.services import workshop_service
+from tests.support.services import wallet_service, workshop_service
 from tests.support.services.real_servers import postgres
 from tests.support.services.sample_shops.scans import run_scan
 
@@ -81,3 +81,19 @@ def test_a_second_mail_and_a_wrong_count_are_found_all_the_same(workshop: Worksh
     assert workshop.execute("SELECT 1 FROM workshops WHERE taken_seats > (SELECT count(*) FROM bookings)").rowcount
     damages = {(each.evidence["anomalies"][0]["quantity"]["name"], each.severity) for each in result.findings}
     assert damages == {("workshops", "high"), ("MAIL", "medium")}
+
+
+@pytest.mark.parametrize(("variant", "severities"), [("sound", []), ("weak", ["high"])])
+def test_a_missing_row_is_a_finding_unless_the_next_step_adds_it(
+    tmp_path: Path, variant: str, severities: list[str]
+) -> None:
+    require_programs("curl")
+    port = free_port()
+    curl = f"curl --fail --silent http://127.0.0.1:{port}"
+    flow = f"--flow=name=a$(date +%s%N); {curl}/accounts?$name --request POST && {curl}/account?$name"
+    command = [sys.executable, wallet_service.__file__, str(port), variant]
+
+    result = run_scan(tmp_path, flow, "--check=unsafe_retry", "--", *command)
+
+    assert [finding.severity for finding in result.findings] == severities
+    assert not result.suspicions
