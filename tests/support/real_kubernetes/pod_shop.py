@@ -31,18 +31,25 @@ class PodShop:
 
     def __init__(self, cluster: PodCluster) -> None:
         self._cluster = cluster
-        self._network = cluster.node_network()
-        self._known_socket: Path | None = None
+        self._known_peer_pid = cluster.node_peer_pid()
+
+    @property
+    def _peer_pid(self) -> int:
+        """The process ID of the node's peer. kubectl is slow, so it is only asked after a test has killed the peer."""
+        if not Path(f"/proc/{self._known_peer_pid}/root").exists():
+            self._known_peer_pid = self._cluster.node_peer_pid()
+        return self._known_peer_pid
+
+    @property
+    def _network(self) -> netns.NetNamespace:
+        return netns.namespace_of_process(self._peer_pid)
 
     @property
     def _socket(self) -> Path:
-        """The Unix socket of the node's peer, through which its user needs no token. It moves if the peer is killed."""
-        if self._known_socket is None or not self._known_socket.exists():
-            folder = Path(f"/proc/{self._cluster.node_peer_pid()}/root/run/raftchaos")
-            self._known_socket = next(folder.glob("*-*.sock"), None)
-        if self._known_socket is None:
-            raise ConnectionRefusedError("the peer of the node has not opened its socket yet")
-        return self._known_socket
+        """The Unix socket of the node's peer, through which its user needs no token."""
+        for socket_path in Path(f"/proc/{self._peer_pid}/root/run/raftchaos").glob("*-*.sock"):
+            return socket_path
+        raise ConnectionRefusedError("the peer of the node has not opened its socket yet")
 
     def start(self) -> None:
         """Start two `web` pods and their service, and wait until they respond."""
