@@ -16,7 +16,7 @@ from raftchaos.cli.views.scan_ending import ending_lines
 from raftchaos.cli.views.scan_findings import FindingsView
 from raftchaos.cli.views.scan_text import COLUMN_GAP, one_line, text_width, wrap
 from raftchaos.scan.model.criticality import Criticality
-from raftchaos.scan.reports.findings import acceptance_notes, new_findings, suspicion_notes
+from raftchaos.scan.reports.findings import acceptance_notes, new_findings
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -47,7 +47,7 @@ def scan_parts(
     lines += findings.final_lines(new_findings(report))
     if report.former_findings:
         lines += ["", *(escape(line) for note in report.former_findings for line in wrap(note, "  ", "    "))]
-    lines += _list_lines("Suspicious", suspicion_notes(report))
+    lines += _list_lines("Suspicious", report.suspicions)
     if findings.verbose:
         lines += _matrix_lines(report.matrix)
         lines += _list_lines("Accepted findings", acceptance_notes(report))

@@ -17,7 +17,7 @@ from raftchaos.cli.views.scan_text import one_line, wrap
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.reports.details import fix_code_lines, location_lines, trial_lines
 from raftchaos.scan.reports.excerpts import excerpt
-from raftchaos.scan.reports.findings import fix_text, replay_advice, status_label
+from raftchaos.scan.reports.findings import fix_text, replay_advice, status_label, variant_lines
 from raftchaos.scan.results.finding_details import FindingDetails
 from raftchaos.scan.results.report import ReportedFinding
 
@@ -62,7 +62,7 @@ class FindingsView:
             if finding.number not in self._printed_findings:
                 lines += ["", *self.lines(finding)]
         if needs_list:
-            lines += ["", "[bold]Findings, most severe first[/]"]
+            lines += ["", "[bold]Findings[/]"]
             for finding in findings:
                 lines += self._lines(finding, self._printed_findings[finding.number], margin="  ")
         return lines
@@ -76,6 +76,9 @@ class FindingsView:
         ]
         if earlier is None or earlier.replay != finding.replay:
             body += self._replay_lines(finding, indent)
+        if self.verbose:
+            seen = [] if earlier is None else variant_lines(earlier)
+            body += [indent + one_line(line) for line in variant_lines(finding) if line not in seen]
         title = margin + _title(finding, remark=None if earlier is None else _describe_change(finding, earlier))
         return [title, *(escape(line).rstrip() for line in body)]
 

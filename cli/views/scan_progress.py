@@ -29,9 +29,9 @@ from raftchaos.reports.text import count_of, format_duration
 from raftchaos.scan.reports.findings import check_label, status_label
 from raftchaos.scan.results import progress
 from raftchaos.scan.wording.coverage import describe_destinations
+from raftchaos.scan.wording.findings import describe_finding
 from raftchaos.scan.wording.refusals import describe_refusal
 from raftchaos.scan.wording.sentences import describe_damage, site_label
-from raftchaos.scan.wording.summary import describe_finding
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

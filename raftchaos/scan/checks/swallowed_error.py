@@ -70,7 +70,7 @@ from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.planning import faults, interruptions, repetitions
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.results.scan_result import Damage, Dependency, Description, Finding, Problem
+from raftchaos.scan.results.scan_result import Damage, Dependency, Description, Finding, Flaw, FlawKind, Problem
 from raftchaos.scan.wording.sentences import call_label, describe_outcome, request_label
 from raftchaos.scan.wording.workers import queue_label
 
@@ -173,9 +173,25 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     harm = harms.SIDE_EFFECT_WRONG if is_only_mail else harms.DATA_LOST
     stopped_work = ("recovery",) if history.recovery.deviations.lacks(CallOrigin.LATER_WORK) else ()
     rows = knowledge.rows_of_send(history).evidence(writes)
-    lost_tables = dict.fromkeys(table for write in writes for table in tables_written_by(write))
-    damage = Damage(related_tables=tuple(lost_tables), ignored_conflict=ignored_conflict(history))
+    damage = Damage(flaws=_flaws_of(history, loss, writes))
     return Weakness(harm, evidence, profile.name, grace_seconds, symptom_of=stopped_work, damage=damage, rows=rows)
+
+
+def _flaws_of(history: History, loss: Loss, lost_writes: list[Call]) -> tuple[Flaw, ...]:
+    """Return the failures that the request has ignored. Other requests may ignore them in the same code."""
+    trial = history.trial
+    flaws = []
+    if (aborted_write := ignored_conflict(history)) is not None:
+        flaws.append(Flaw(FlawKind.IGNORED_DEADLOCK, aborted_write, is_observed=True))
+    if loss is Loss.FAILED_COMMIT:
+        flaws.append(Flaw(FlawKind.IGNORED_ERROR, (trial.dependency, "COMMIT"), is_observed=True))
+    elif loss in _LOSSES_OF_MAIN_WRITE:
+        # An outage selects no call. A name such as SET says little without the data that it writes.
+        failed = (write for write in lost_writes if write.proxy == trial.dependency and trial.call in ("", write.name))
+        if (write := next(failed, None)) is not None:
+            place = (*call_key(write), *tables_written_by(write))
+            flaws.append(Flaw(FlawKind.IGNORED_ERROR, place, is_observed=True))
+    return tuple(flaws)
 
 
 def follow_up(history: History, profile: RequestProfile, knowledge: Knowledge) -> Trial | None:

@@ -39,7 +39,7 @@ from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Flaw, FlawKind, Problem
 from raftchaos.scan.wording.sentences import call_label, paragraph, request_label
 
 MAY_REPORT_CONFLICT: Final = NotTested(
@@ -71,7 +71,9 @@ def judge(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
         weakness = weakness_of(comparison, anomalies)
         if not certain(missing):
             return weakness
-        damage = structs.replace(weakness.damage, ignored_conflict=ignored_conflict(history))
+        write = ignored_conflict(history)
+        flaws = () if write is None else (Flaw(FlawKind.IGNORED_DEADLOCK, write, is_observed=True),)
+        damage = structs.replace(weakness.damage, flaws=flaws)
         return replace(weakness, symptom_of=("swallowed_error", "partial_write"), damage=damage)
     single_keys = {call_key(call) for call in profile.last_calls if not call.in_transaction}
     unprotected = [
@@ -111,7 +113,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         if first.kind is AnomalyKind.DUPLICATE and first.quantity.dependency != dependency.name:
             fix = "A rollback does not undo that call, so move it out of the code that is retried."
             problem = None
-        elif finding.damage.ignored_conflict is not None:
+        elif any(flaw.kind is FlawKind.IGNORED_DEADLOCK for flaw in finding.damage.flaws):
             fix = (
                 "The service ignores the error and sends COMMIT, although the transaction is already undone. Let that "
                 "error fail the request, or run the whole transaction again."

@@ -59,7 +59,7 @@ from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.data_writes import writes_of_data
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.results.scan_result import Dependency, Description, EarlyWrite, Finding, Problem
+from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Flaw, FlawKind, Problem
 from raftchaos.scan.wording.sentences import call_label, describe_outcome, paragraph, request_label
 
 _ERASING_COMMANDS: Final = ("DROP", "TRUNCATE", "FLUSH")
@@ -110,8 +110,8 @@ def judge_retry(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
         weakness = weakness_of(comparison, missing, harms.WORK_UNEVEN if is_blocked else harms.DATA_LOST, grace_seconds)
         if comparison.history.affected_calls[0].is_message:  # Its error is what the service has to handle.
             weakness = replace(weakness, call=None)
-        early_write = _early_write(comparison, knowledge) if weakness.damage.tables else None
-        damage = structs.replace(weakness.damage, early_write=early_write)
+        flaws = _early_commit(comparison, knowledge) if weakness.damage.tables else ()
+        damage = structs.replace(weakness.damage, flaws=flaws)
         return replace(weakness, cause=f"{weakness.cause}:unfinished", symptom_of=("partial_write",), damage=damage)
 
     duplicates = doubted(comparison.duplicates(), lambda quantity: is_expected_again(quantity, comparison))
@@ -133,16 +133,16 @@ def judge_retry(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
     return replace(weakness, cause=f"{weakness.cause}:repeated", symptom_of=("partial_write",))
 
 
-def _early_write(comparison: CopyComparison, knowledge: Knowledge) -> EarlyWrite | None:
-    """Return the first write of data that the failed attempt has stored, if there is one."""
+def _early_commit(comparison: CopyComparison, knowledge: Knowledge) -> tuple[Flaw, ...]:
+    """Return the flaw at the first write of data that the failed attempt has stored, if there is such a write."""
     retried_at = comparison.history.copies[1].sent_at
     stored = [write for write in comparison.run.effect.all_writes if write.started_at < retried_at]
     data_writes = writes_of_data(stored, comparison.baseline.profile, knowledge)
     if not data_writes:
-        return None
+        return ()
     first = data_writes[0]
     columns = sorted(assignment.column for change in first.changes for assignment in change.assignments)
-    return EarlyWrite(call_key(first), tuple(columns))
+    return (Flaw(FlawKind.EARLY_COMMIT, call_key(first), columns=tuple(columns)),)
 
 
 def _excuse_for_refusal(comparison: CopyComparison) -> NotTested | None:

@@ -139,7 +139,10 @@ class Engine:
     async def _locate_findings(self, loop: TrialLoop, stopped_by: Gap | None) -> None:
         """Give the findings of a loop their source locations, or the reasons why they have none."""
         collector = self._context.collector
-        fingerprints = [finding.fingerprint for finding in loop.findings()]
+        findings = loop.findings()
+        fingerprints = [finding.fingerprint for finding in findings]
+        # The line of a variant may show that it has another cause.
+        fingerprints += [variant.fingerprint for finding in findings for variant in finding.variants]
         if fingerprints and stopped_by not in (Gap.CANCELLED, Gap.SIDECAR_FAILED):
             located_at = now()
             stopped_by = await self._run_within(_LOCATING_SECONDS, collector.locate(fingerprints), loop)

@@ -33,8 +33,8 @@ def findings_of(
         findings[key] = _finding(occurrences, dependencies, (details or {}).get(key, FindingDetails()), errors)
     for symptom_key, cause_key in root_causes(conclusions).items():
         findings[cause_key] = _with_symptom(findings[cause_key], findings.pop(symptom_key))
-    advised = with_advice(join_same_cause(list(findings.values())), dependencies)
-    return tuple(sorted(advised, key=lambda finding: severity_rank(finding.severity)))
+    joined = join_same_cause(with_advice(list(findings.values()), dependencies))
+    return tuple(sorted(joined, key=lambda finding: severity_rank(finding.severity)))
 
 
 def suspicions_of(
@@ -67,6 +67,7 @@ def _unconfirmed_weakness(
         title=finding.description.title,
         severity=finding.severity,
         replay=finding.replay,
+        flaw=next((flaw for flaw in finding.damage.flaws if flaw.is_observed), None),
     )
 
 

@@ -29,7 +29,7 @@ from raftchaos.reports.document import (
 )
 from raftchaos.reports.markup import tag
 from raftchaos.reports.text import format_duration
-from raftchaos.scan.reports.details import has_copies, location_lines, timeline_lines
+from raftchaos.scan.reports.details import detail_lines, has_copies, location_lines, timeline_lines
 from raftchaos.scan.reports.findings import (
     acceptance_notes,
     fix_text,
@@ -37,11 +37,10 @@ from raftchaos.scan.reports.findings import (
     replay_advice,
     report_title,
     status_label,
-    suspicion_notes,
 )
 from raftchaos.scan.reports.sequence_diagram import sequence_diagram
 from raftchaos.scan.results.finding_details import FindingDetails
-from raftchaos.scan.results.report import DependencyMatrix, ReportedFinding, ScanReport, TrialTable
+from raftchaos.scan.results.report import DependencyMatrix, ReportedFinding, ReportedVariant, ScanReport, TrialTable
 
 _MAX_OPEN_ENTRIES: Final = 8
 """The rest of a longer list is folded, so that the sections after it are not lost. The most important come first."""
@@ -53,7 +52,7 @@ def scan_document(report: ScanReport) -> Document:
     sections: list[Block] = [
         _findings_section(report),
         *map(_finding_section, new_findings(report)),
-        _list_section("Suspicious", map(with_code_spans, suspicion_notes(report))),
+        _list_section("Suspicious", map(with_code_spans, report.suspicions)),
         _list_section("Left behind", report.left_behind),
         HtmlOnly(Section("About this scan", [Facts(facts)])),
         _list_section("Notes", report.notes),
@@ -73,15 +72,12 @@ def scan_document(report: ScanReport) -> Document:
 
 
 def _findings_section(report: ScanReport) -> Section:
-    """Return the list of all findings. Each of those whose evidence follows is a link.
-
-    The list is ordered by severity, so it leaves out the numbers, which give the order of discovery.
-    """
+    """Return the list of all findings. Each of those whose evidence follows is a link."""
     detailed = new_findings(report)
     entries: list[Text] = []
     for finding in report.findings:
         title = Link(finding.title, _anchor(finding)) if finding in detailed else finding.title
-        entries.append((title, " ", _status_badge(finding)))
+        entries.append((f"{finding.number}. ", title, " ", _status_badge(finding)))
     return Section("Findings", [HtmlOnly(BulletList(entries, "findings")), *map(note, report.former_findings)])
 
 
@@ -94,7 +90,7 @@ def _status_badge(finding: ReportedFinding) -> Badge:
 
 
 def _finding_section(finding: ReportedFinding) -> Section:
-    title = (finding.title, " ", _status_badge(finding))
+    title = (f"{finding.number}. {finding.title}", " ", _status_badge(finding))
     return Section(title, list(_finding_blocks(finding)), anchor=_anchor(finding), css_class="finding")
 
 
@@ -111,7 +107,16 @@ def _finding_blocks(finding: ReportedFinding) -> Iterator[Block]:
     else:
         yield _labeled("Fix:", with_code_spans(fix_text(finding)))
     yield _labeled("Replay:", with_code_spans(replay_advice(finding)))
-    yield note((f"Finding {finding.number} of this scan. Fingerprint: ", Code(finding.fingerprint)))
+    yield note(("Fingerprint: ", Code(finding.fingerprint)))
+    for variant in finding.variants:
+        yield _labeled("Same cause:", (f"{variant.title}, with ", Code(f"--replay={variant.replay}")))
+        yield HtmlOnly(Folded("Its trial", list(_variant_blocks(variant))))
+
+
+def _variant_blocks(variant: ReportedVariant) -> Iterator[Block]:
+    yield Paragraph(variant.text)
+    yield CodeBlock("\n".join(detail_lines(variant.details)))
+    yield note(("Fingerprint: ", Code(variant.fingerprint)))
 
 
 def _labeled(label: str, text: Text) -> Paragraph:

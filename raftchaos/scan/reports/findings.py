@@ -31,12 +31,6 @@ def headline(finding: ReportedFinding) -> str:
     return f"Finding {finding.number}: {finding.title} ({status_label(finding)})"
 
 
-def suspicion_notes(report: ScanReport) -> list[str]:
-    """Return the texts of the suspicions that are not accepted. Code is enclosed in backticks."""
-    suspicions = (reason for reason in report.reasons if reason.kind is ReasonKind.SUSPICIOUS)
-    return [reason.text for reason in suspicions if reason.status is not ReasonStatus.ACCEPTED]
-
-
 def acceptance_notes(report: ScanReport) -> list[str]:
     """Return sentences about the accepted findings, even those that were not seen, and the accepted reasons."""
     notes = [
@@ -77,3 +71,8 @@ def fix_text(finding: ReportedFinding) -> str:
 def replay_advice(finding: ReportedFinding) -> str:
     """Return how to replay a finding. A report lacks the arguments of its scan, because they may contain secrets."""
     return f"add `--replay={finding.replay}` to the same scan."
+
+
+def variant_lines(finding: ReportedFinding) -> list[str]:
+    """Return a line with the title and the replay ID of each weakness that a finding includes."""
+    return [f"Same cause: {variant.title} (--replay={variant.replay})" for variant in finding.variants]

@@ -16,9 +16,10 @@ from raftchaos.scan.reports.findings import (
     fix_text,
     headline,
     replay_advice,
-    suspicion_notes,
+    variant_lines,
 )
 from raftchaos.scan.results.report import CheckOutcome, ReportedFinding, ScanReport
+from raftchaos.scan.results.scan_result import severity_rank
 
 
 def scan_suite(report: ScanReport) -> Suite:
@@ -41,7 +42,7 @@ def scan_suite(report: ScanReport) -> Suite:
     untouched_lines = [f"Called without faults: {destination}" for destination in report.untouched_destinations]
     # A test case shows only one finding, so this list may have further ones.
     finding_lines = [*map(headline, report.findings), *report.former_findings]
-    finding_lines += [f"Suspicious: {note}" for note in suspicion_notes(report)]
+    finding_lines += [f"Suspicious: {note}" for note in report.suspicions]
     output = [report.summary, *report.notes, *finding_lines, *matrix_lines, *matrix.notes, *untouched_lines]
     output += [f"Left behind: {line}" for line in report.left_behind]
     return Suite(name="scan", cases=cases, seconds=report.duration_seconds, output_lines=output)
@@ -61,9 +62,10 @@ def _finding_result(finding: ReportedFinding, report: ScanReport) -> Result:
         return Result(Status.SKIPPED, f"{headline(finding)}. {finding.text} {finding.accepted.reason}".strip())
     fix = "\n".join([fix_text(finding), *fix_code_lines(finding.details)])
     evidence = "\n".join([f"{headline(finding)}. {finding.text}", *detail_lines(finding.details)])
-    # The findings that fail the scan come first. The others are accepted, or below the severity of `--fail-on`.
+    replay = "\n".join([replay_advice(finding), *variant_lines(finding)])
+    # The findings that do not fail the scan are accepted, or below the severity of `--fail-on`.
+    by_urgency = sorted(report.findings, key=lambda each: (each.accepted is not None, severity_rank(each.severity)))
     return Result(
-        Status.FAILURE if report.findings.index(finding) < report.counts.new_findings else Status.SKIPPED,
-        f"{evidence}\nFix: {fix}\nReplay: {replay_advice(finding)}\n"
-        f"Severity: {finding.severity}\nFingerprint: {finding.fingerprint}",
+        Status.FAILURE if by_urgency.index(finding) < report.counts.new_findings else Status.SKIPPED,
+        f"{evidence}\nFix: {fix}\nReplay: {replay}\nSeverity: {finding.severity}\nFingerprint: {finding.fingerprint}",
     )

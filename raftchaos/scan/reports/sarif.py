@@ -9,7 +9,7 @@ from urllib.parse import quote
 from raftchaos._version import VERSION
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.reports.details import fix_code_lines
-from raftchaos.scan.reports.findings import check_label, fix_text, replay_advice, suspicion_notes
+from raftchaos.scan.reports.findings import check_label, fix_text, replay_advice, variant_lines
 from raftchaos.scan.results.finding_details import SourceLine
 from raftchaos.scan.results.report import ReportedFinding, ScanReport
 
@@ -22,7 +22,7 @@ def sarif_log(report: ScanReport) -> dict[str, Any]:
     checks = dict.fromkeys(finding.check for finding in report.findings)
     rules = [{"id": check, "shortDescription": {"text": check_label(check).capitalize()}} for check in checks]
     notes = [report.summary, *report.notes, *report.former_findings]
-    notes += [f"Suspicious: {note}" for note in suspicion_notes(report)]
+    notes += [f"Suspicious: {note}" for note in report.suspicions]
     notes += [f"Not fully tested: {gap}" for gap in report.not_tested]
     notes += [f"Left behind: {line}" for line in report.left_behind]
     invocation = {
@@ -45,13 +45,18 @@ def _result(finding: ReportedFinding, project_file: str | None) -> dict[str, Any
     related = list(map(_location, lines[1:]))
     if details.partner_location is not None and _is_in_project(details.partner_location):
         related.append({**_location(details.partner_location), "message": _message("The second request")})
+    for variant in finding.variants:
+        line = next(iter(variant.details.location), None)
+        if line is not None and line not in lines and _is_in_project(line):
+            related.append({**_location(line), "message": _message(variant.title)})
+    replay = "\n".join([replay_advice(finding), *variant_lines(finding)])
     fix = "\n".join([fix_text(finding), *fix_code_lines(details)])
     text = f"Finding {finding.number}: {finding.title}. {finding.text}"
     accepted = finding.accepted
     return {
         "ruleId": finding.check,
         "level": _LEVELS[finding.severity],
-        "message": _message(f"{text}\nFix: {fix}\nReplay: {replay_advice(finding)}"),
+        "message": _message(f"{text}\nFix: {fix}\nReplay: {replay}"),
         "locations": list(map(_location, lines[:1])),
         "relatedLocations": [{"id": number, **location} for number, location in enumerate(related, start=1)],
         "partialFingerprints": {"raftchaosFingerprint/v1": finding.fingerprint},

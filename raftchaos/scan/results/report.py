@@ -43,11 +43,21 @@ class ReasonStatus(StrEnum):
     """A pass does not need it, or needs only a share of its kind, which the scan has reached."""
 
 
+class ReportedVariant(ApiObject, frozen=True, kw_only=True):
+    """A weakness that a finding includes because it has the same cause, with its own trial."""
+
+    fingerprint: str
+    title: str
+    text: str
+    replay: str
+    details: FindingDetails
+
+
 class ReportedFinding(ApiObject, frozen=True):
     """A weakness, with its evidence and its fix."""
 
     number: int
-    """The position in the order in which this scan has found its findings, from 1. Every format shows it."""
+    """The position in the order in which this scan has printed its findings, from 1. Every format shows it."""
     fingerprint: str
     """An identifier that is the same in every scan."""
     check: str
@@ -65,6 +75,9 @@ class ReportedFinding(ApiObject, frozen=True):
     is_newly_accepted: bool = False
     """Whether this scan has added that entry, because of `--update-accepted`."""
     details: FindingDetails = FindingDetails()
+    requests: tuple[str, ...] = ()
+    """The names of all requests in which the scan has seen the weakness."""
+    variants: tuple[ReportedVariant, ...] = ()
 
 
 class ReportedReason(ApiObject, frozen=True, kw_only=True):
@@ -175,11 +188,13 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     """Sentences about the scan as a whole: its coverage by kind, what it does not cover, and all that a pass needs."""
     findings: tuple[ReportedFinding, ...]
-    """The new findings and then the accepted ones, each with the most severe first."""
+    """The findings in the order of their numbers."""
     former_findings: tuple[str, ...] = ()
     """A sentence for each number whose finding has since joined another, or was withdrawn."""
     reasons: tuple[ReportedReason, ...] = ()
     """All that the verdict weighs besides the findings. Gaps that cannot be accepted share one for each code."""
+    suspicions: tuple[str, ...] = ()
+    """A note for each cause of the suspicious reasons that are not accepted. Code is enclosed in backticks."""
     matrix: DependencyMatrix
     trials: TrialTable | None = None
     """The trials of a worker, or null if requests were scanned."""

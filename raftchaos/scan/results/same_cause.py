@@ -1,29 +1,33 @@
 """Joins the findings that have one cause, so that one fix removes one finding.
 
-The same flaw does more or less damage, depending on where a trial interferes, and several requests may share it. A
-finding joins a worse one only if that involves all of its tables, so no damage to another table is ever hidden.
-The exceptions are races that one lock would end, whatever they damage: those of one pair of requests, and that of a
-pair at the update at which one of its requests also races with its own copy.
+Each check names the *flaws* that would explain a weakness: a kind of mistake and its place, such as "ignores an error
+of COMMIT at mysql". Two findings have one cause if they name the same flaw, and no evidence tells them apart:
 
-A finding that has joined another keeps its fingerprint and its replay ID. If it is that of another request, it must be
-accepted by itself (`acceptance`). So a wrong join miscounts the findings, but lets none of them pass.
+- *The code.* Different requests whose source lines are known to differ have different causes.
+- *The damage.* A flaw that is only inferred from the damage to some tables explains no damage to another table.
+
+Without source lines, a join can be wrong. But it loses nothing, and lets nothing pass: the finding that has joined
+another keeps its fingerprint, its trial and its replay ID, and another request must be accepted by itself
+(`acceptance`).
 """
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Sequence
 
 from msgspec.structs import replace
 
 from raftchaos.scan.model.cases import Case
-from raftchaos.scan.results.scan_result import Finding, harm_rank
+from raftchaos.scan.results.finding_details import FindingDetails, SourceLine
+from raftchaos.scan.results.scan_result import Finding, Flaw, FlawKind, Variant, harm_rank
 
 
 def join_same_cause(findings: Sequence[Finding]) -> list[Finding]:
-    """Return the findings that no other one includes, in their order. Of two equal ones, the first stays."""
+    """Return one finding for each cause, in their order. The worst includes the others, or else the first does."""
     joined: dict[str, Finding] = {}
     for finding in sorted(findings, key=_worst_first):
-        worse = next((other for other in joined.values() if _includes(other, finding)), None)
+        worse = next((other for other in joined.values() if _have_same_cause(other, finding)), None)
         if worse is None:
             joined[finding.fingerprint] = finding
         else:
@@ -44,45 +48,52 @@ def _worst_first(finding: Finding) -> tuple[tuple[int, int], int]:
     return harm_rank(finding.severity, finding.damage), -len(_involved_tables(finding))
 
 
-def _includes(worse: Finding, other: Finding) -> bool:
-    if worse.damage.pair is not None and worse.damage.pair == other.damage.pair:
-        return True
-    if _lack_same_lock(worse, other):
-        return True
-    has_common_origin = worse.check == other.check and not set(worse.damage.origins).isdisjoint(other.damage.origins)
-    has_common_cause = has_common_origin or _share_early_write(worse, other) or _ignore_same_conflict(worse, other)
-    return has_common_cause and _involved_tables(other) <= _involved_tables(worse)
+def _have_same_cause(worse: Finding, other: Finding) -> bool:
+    has_further_damage = not _involved_tables(other) <= _involved_tables(worse)
+    for flaw, other_flaw in itertools.product(worse.damage.flaws, other.damage.flaws):
+        if (flaw.kind, flaw.place) != (other_flaw.kind, other_flaw.place):
+            continue
+        if has_further_damage and not (flaw.is_observed or other_flaw.is_observed):
+            continue
+        is_same_code = _is_same_code(worse, other, flaw)
+        if is_same_code or (is_same_code is None and flaw.columns == other_flaw.columns):
+            return True
+    return False
 
 
-def _lack_same_lock(first: Finding, second: Finding) -> bool:
-    """Return whether both requests of a pair make the write at which one of them also races with its own copy."""
-    is_pair_and_copies = (first.damage.pair is None) != (second.damage.pair is None)
-    return is_pair_and_copies and not set(first.damage.unguarded_writes).isdisjoint(second.damage.unguarded_writes)
+def _is_same_code(first: Finding, second: Finding, flaw: Flaw) -> bool | None:
+    """Return whether the source lines of two findings show the same code, or None if they cannot tell.
+
+    The variants are compared too. Otherwise a finding without a line could collect several different lines.
+    """
+    comparisons = []
+    for one, other in itertools.product(_located_parts(first), _located_parts(second)):
+        # One request makes its writes in many places, so its lines differ although a single lock is missing.
+        if _requests_of(one).isdisjoint(_requests_of(other)):
+            orders = itertools.permutations([one.details, other.details])
+            comparisons.append(any(_leads_to(caller, callee, flaw) for caller, callee in orders))
+    return all(comparisons) if comparisons else None
 
 
-def _share_early_write(first: Finding, second: Finding) -> bool:
-    """Return whether two requests commit a write too early in the same code. Without lines, its columns must agree."""
-    first_write = first.damage.early_write
-    second_write = second.damage.early_write
-    if first_write is None or second_write is None or first_write.key != second_write.key:
-        return False
-    is_same_code = _is_same_code(first, second)
-    return first_write.columns == second_write.columns if is_same_code is None else is_same_code
+def _located_parts(finding: Finding) -> list[Variant]:
+    return [part for part in (finding.as_variant(), *finding.variants) if part.details.location]
 
 
-def _ignore_same_conflict(first: Finding, second: Finding) -> bool:
-    """Return whether two requests go on after a deadlock at the same write, unless their lines show different code."""
-    write = first.damage.ignored_conflict
-    return write is not None and write == second.damage.ignored_conflict and _is_same_code(first, second) is not False
+def _requests_of(part: Variant) -> set[str]:
+    return {part.request, *part.details.pair}
 
 
-def _is_same_code(first: Finding, second: Finding) -> bool | None:
-    """Return whether the function with one finding's line is in the stack of the other, or None without lines."""
-    first_functions = [(line.file, line.function) for line in first.details.location]
-    second_functions = [(line.file, line.function) for line in second.details.location]
-    if not first_functions or not second_functions:
-        return None
-    return first_functions[0] in second_functions or second_functions[0] in first_functions
+def _leads_to(caller: FindingDetails, callee: FindingDetails, flaw: Flaw) -> bool:
+    """Return whether the line of one finding is in the stack of another."""
+    stack = [*callee.location, *filter(None, (callee.read_location, callee.partner_location))]
+    return any(_is_same_place(caller.location[0], line, flaw) for line in stack)
+
+
+def _is_same_place(first: SourceLine, second: SourceLine, flaw: Flaw) -> bool:
+    """Return whether two lines would have one fix. An error is ignored at one call, but other flaws span several."""
+    if flaw.kind is FlawKind.IGNORED_ERROR:
+        return first == second
+    return (first.file, first.function) == (second.file, second.function)
 
 
 def _involved_tables(finding: Finding) -> set[str]:

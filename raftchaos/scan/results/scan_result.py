@@ -84,30 +84,39 @@ class Description(Record, frozen=True):
     """A sentence about what the scan cannot see, if any. It follows the texts of all symptoms of a cause, once."""
 
 
-class EarlyWrite(Record, frozen=True):
-    """The write that a failed attempt has committed without the rest. Requests that share its code share the flaw."""
+class FlawKind(StrEnum):
+    """A kind of mistake in a service's code."""
 
-    key: tuple[Text, Text]
-    """The dependency and the name of the call."""
-    columns: Texts
+    IGNORED_ERROR = "ignored_error"
+    """A call fails, and the request succeeds regardless."""
+    IGNORED_DEADLOCK = "ignored_deadlock"
+    """A deadlock undoes a transaction, and the request goes on to its COMMIT."""
+    EARLY_COMMIT = "early_commit"
+    """A write is committed without the rest of the request's work."""
+    MISSING_LOCK = "missing_lock"
+    """Nothing keeps two requests from overlapping."""
+
+
+class Flaw(Record, frozen=True):
+    """A mistake that would explain a weakness. `same_cause` joins the findings that have one in common."""
+
+    kind: FlawKind
+    place: Texts
+    """The names that say where the mistake is, such as a dependency and a call. They are only compared."""
+    is_observed: bool = False
+    """Whether the trial shows the mistake itself. Otherwise the mistake is inferred from the damage."""
+    columns: Texts = ()
+    """The columns that the write sets. Without source lines, they tell apart two writes with the same name."""
 
 
 class Damage(Record, frozen=True):
-    """The extent of a weakness. `same_cause` joins findings by it, and a finding shows its trial with the most."""
+    """The extent of a weakness, and its possible causes. A finding shows its trial with the most damaged tables."""
 
     tables: Texts = ()
     """The tables whose data is wrong, and the outside writes that were repeated or lost."""
     related_tables: Texts = ()
-    """The tables that were read too early, or that have rejected or lost a write."""
-    origins: Texts = ()
-    """The request, its route with the affected write, and columns that lose an update. One cause means a common one."""
-    pair: Text | None = None
-    """The two requests of a race. Whatever they damage together has one cause: neither waits for the other."""
-    unguarded_writes: Texts = ()
-    """The route with the write that has made a read of two copies stale, or with each that both of a pair make."""
-    early_write: EarlyWrite | None = None
-    ignored_conflict: tuple[Text, Text] | None = None
-    """The dependency and the name of the write whose deadlock the service has ignored. Two checks report that."""
+    """The tables that were read too early, or that have rejected a write."""
+    flaws: tuple[Flaw, ...] = ()
 
 
 class Variant(Record, frozen=True):
@@ -121,6 +130,9 @@ class Variant(Record, frozen=True):
     """The request of its first trial."""
     sites: tuple[Site, ...] = ()
     """The site of each of its trials."""
+    text: str = ""
+    """What its first trial has shown, in full sentences."""
+    details: FindingDetails = FindingDetails()
 
     @property
     def requests(self) -> tuple[str, ...]:
@@ -185,6 +197,8 @@ class Finding(Record, frozen=True, kw_only=True):
             replay=self.replay,
             request=self.site.request,
             sites=tuple(own_sites.elements()),
+            text=self.description.text,
+            details=self.details,
         )
 
     @property
@@ -226,6 +240,8 @@ class Suspicion(Record, frozen=True, kw_only=True):
     """The severity of a weakness, or None if the check has seen none."""
     replay: Text | None = None
     """The ID that selects the trial of a weakness in another scan."""
+    flaw: Flaw | None = None
+    """The mistake that the trial of a weakness has shown, if it has shown one directly."""
 
 
 def severity_rank(severity: Severity) -> int:

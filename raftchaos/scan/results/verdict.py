@@ -37,7 +37,7 @@ from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
 from raftchaos.scan.results.acceptance import acceptance_of
 from raftchaos.scan.results.report import ReasonKind, ReasonStatus, ScanCounts
-from raftchaos.scan.results.scan_result import DocumentedOperation, ScanResult, Suspicion, severity_rank
+from raftchaos.scan.results.scan_result import DocumentedOperation, Flaw, ScanResult, Suspicion, severity_rank
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 
 FLAKY_PREFIX: Final = "flaky:"
@@ -106,6 +106,8 @@ class Reason:
     """The ID that selects the trial of a weakness in another scan."""
     weak_request: str | None = None
     """The request in which a weakness has shown, which an entry must name. Other reasons have it in their `name`."""
+    flaw: Flaw | None = None
+    """The mistake that the trial of a weakness has shown, if any."""
 
 
 @dataclass(frozen=True)
@@ -201,6 +203,7 @@ def _suspicion(suspicion: Suspicion, policy: Policy) -> Reason:
         site=suspicion.site,
         replay=suspicion.replay,
         weak_request=weak_request,
+        flaw=suspicion.flaw,
     )
 
 

@@ -15,7 +15,7 @@ from raftchaos.reports.text import as_sentence, count_of, format_count, format_d
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.results.next_step import Action, main_obstacles, next_action
-from raftchaos.scan.results.report import Ending, ReasonKind, ReasonStatus, ReportedFinding, ReportedReason
+from raftchaos.scan.results.report import Ending, ReportedFinding
 from raftchaos.scan.results.scan_result import ScanResult, severity_rank
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
 from raftchaos.scan.wording.coverage import explain, explain_gap
@@ -41,12 +41,12 @@ _REMEDIES: Final[dict[str, str]] = {
 
 
 def describe_ending(
-    result: ScanResult, decision: Decision, findings: Sequence[ReportedFinding], reasons: Sequence[ReportedReason]
+    result: ScanResult, decision: Decision, findings: Sequence[ReportedFinding], suspicions: Sequence[str]
 ) -> Ending:
-    """Return the ending of a scan. `findings` and `reasons` are those of its report."""
+    """Return the ending of a scan. `findings` and `suspicions` are those of its report."""
     action = next_action(result, decision)
     return Ending(
-        outcome=_describe_outcome(result, decision, findings, reasons),
+        outcome=_describe_outcome(result, decision, findings, suspicions),
         coverage=None if result.is_replay else _describe_coverage(result),
         changes=summarize_changes(result),
         reason=_describe_reason(result, decision),
@@ -73,7 +73,7 @@ def advise_on_time(result: ScanResult) -> str:
 
 
 def _describe_outcome(
-    result: ScanResult, decision: Decision, findings: Sequence[ReportedFinding], reasons: Sequence[ReportedReason]
+    result: ScanResult, decision: Decision, findings: Sequence[ReportedFinding], suspicions: Sequence[str]
 ) -> str:
     if result.is_replay and result.is_complete and (findings or not decision.obstacles):
         if not findings:
@@ -92,9 +92,8 @@ def _describe_outcome(
             phrases[0] += " below --fail-on"
     if accepted_count:
         phrases.append(f"{accepted_count} accepted")
-    suspicions = [reason for reason in reasons if reason.kind is ReasonKind.SUSPICIOUS]
-    if suspicion_count := sum(reason.status is not ReasonStatus.ACCEPTED for reason in suspicions):
-        phrases.append(count_of(suspicion_count, "suspicion"))
+    if suspicions:
+        phrases.append(count_of(len(suspicions), "suspicion"))
     return f"{', '.join(phrases)}."
 
 

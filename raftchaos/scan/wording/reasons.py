@@ -11,7 +11,7 @@ from raftchaos.scan.results.report import ReasonKind, ReasonStatus, ReportedReas
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
 from raftchaos.scan.wording.coverage import explain, explain_gap
-from raftchaos.scan.wording.sentences import join_with_and, without_backticks
+from raftchaos.scan.wording.sentences import join_with_and, paragraph, without_backticks
 
 _DEMANDS: Final = {
     Requirement.EVERY_COMMIT_POINT: "every commit point",
@@ -61,6 +61,36 @@ def report_reasons(decision: Decision, result: ScanResult) -> tuple[ReportedReas
             ReportedReason(kind=first.kind, code=first.code, status=first.status, name=first.name, text=text)
         )
     return tuple(reported)
+
+
+def describe_suspicions(decision: Decision, result: ScanResult) -> tuple[str, ...]:
+    """Return one note for each cause of the suspicions that are not accepted. It names all of their subjects."""
+    groups: dict[tuple[object, ...], list[Reason]] = {}
+    for reason in decision.reasons:
+        if reason.kind is ReasonKind.SUSPICIOUS and reason.status is not ReasonStatus.ACCEPTED:
+            groups.setdefault((reason.status, *_cause_of(reason)), []).append(reason)
+    notes = []
+    for first, *others in groups.values():
+        subjects = dict.fromkeys(_difference_from(first, reason) for reason in others)
+        subjects.pop(_difference_from(first, first), None)
+        extent = f"The same holds for {without_backticks(', '.join(subjects))}." if subjects else ""
+        notes.append(paragraph(describe_reason(first, result), extent))
+    return tuple(notes)
+
+
+def _cause_of(suspicion: Reason) -> tuple[object, ...]:
+    """Return what the suspicions of one cause share: the flaw of a weakness, or the same behavior at one dependency."""
+    if suspicion.replay is not None:
+        return (suspicion.code, suspicion.flaw or suspicion.subject)
+    dependency = None if suspicion.site is None else suspicion.site.dependency
+    return (suspicion.code, suspicion.explanation, dependency)
+
+
+def _difference_from(first: Reason, other: Reason) -> str:
+    """Return what a suspicion adds to the first of its cause: a request with the same weakness, or its label."""
+    if other.subject == first.subject and other.weak_request is not None:
+        return other.weak_request
+    return _label_of(other)
 
 
 def count_accepted_reasons(decision: Decision) -> str:

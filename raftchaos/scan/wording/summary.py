@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
@@ -14,16 +14,13 @@ from raftchaos.scan.model.accepted_entries import AcceptedEntry, accepting_entry
 from raftchaos.scan.model.cases import Gap, GapKind, kind_of_gap
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.settings import MIN_COVERAGE_PERCENT
-from raftchaos.scan.results.acceptance import acceptance_of, new_requests, new_variants
 from raftchaos.scan.results.merge import merge_results
 from raftchaos.scan.results.report import FORMAT_VERSION, ReportedFinding, ScanReport
 from raftchaos.scan.results.scan_result import (
     DocumentedOperation,
-    Finding,
     NeededRestart,
     ReportWithResult,
     ScanResult,
-    severity_rank,
 )
 from raftchaos.scan.results.verdict import Decision, Policy, decide
 from raftchaos.scan.wording.accepted import has_run_trial, unseen_entries, updated_entries
@@ -40,10 +37,11 @@ from raftchaos.scan.wording.coverage import (
 )
 from raftchaos.scan.wording.databases import summarize_databases
 from raftchaos.scan.wording.ending import advise_on_time, describe_ending, summarize
+from raftchaos.scan.wording.findings import describe_finding, describe_former_findings, number_findings
 from raftchaos.scan.wording.left_behind import describe_left_behind
-from raftchaos.scan.wording.reasons import describe_demands, report_reasons
+from raftchaos.scan.wording.reasons import describe_demands, describe_suspicions, report_reasons
 from raftchaos.scan.wording.refusals import describe_refusal
-from raftchaos.scan.wording.sentences import UNFINISHED_FLOW, describe_damage, format_times, paragraph, request_label
+from raftchaos.scan.wording.sentences import UNFINISHED_FLOW, describe_damage, format_times, paragraph
 from raftchaos.scan.wording.workers import trial_table
 
 _MAX_LISTED_RESTART_REASONS: Final = 2
@@ -65,18 +63,17 @@ def build_scan_report(
         accepts_all: Whether to accept the other findings too, and each suspicion and gap that can be accepted.
     """
     policy = Policy(accepted, fail_on, min_coverage)
-    fingerprints = dict.fromkeys([*result.announced, *(finding.fingerprint for finding in result.findings)])
-    numbers = {fingerprint: number for number, fingerprint in enumerate(fingerprints, start=1)}
+    numbers = number_findings(result, accepted)
     findings = [describe_finding(finding, numbers[finding.fingerprint], accepted) for finding in result.findings]
     if accepts_all:
         accepted = updated_entries(result, policy)
         findings = [_accept(finding, accepted) for finding in findings]
-    findings.sort(key=lambda finding: (finding.accepted is not None, severity_rank(finding.severity)))
+    findings.sort(key=lambda finding: finding.number)
     unseen = unseen_entries(result, accepted) if result.shard is None else []
     absent = [entry for entry in unseen if has_run_trial(result, entry)]
     decision = decide(result, Policy(accepted, fail_on, min_coverage))
-    reasons = report_reasons(decision, result)
-    ending = describe_ending(result, decision, findings, reasons)
+    suspicions = describe_suspicions(decision, result)
+    ending = describe_ending(result, decision, findings, suspicions)
     return ScanReport(
         format_version=FORMAT_VERSION,
         verdict=decision.verdict,
@@ -84,8 +81,9 @@ def build_scan_report(
         ending=ending,
         notes=_notes(result, decision, policy),
         findings=tuple(findings),
-        former_findings=_former_findings(result, numbers),
-        reasons=reasons,
+        former_findings=describe_former_findings(result, numbers),
+        reasons=report_reasons(decision, result),
+        suspicions=suspicions,
         matrix=dependency_matrix(ScanResult() if result.is_replay else result),
         trials=trial_table(result),
         not_tested=(*map(describe_refusal, result.refusals), *describe_gaps(result), *describe_limits(result)),
@@ -121,61 +119,6 @@ def _accept(finding: ReportedFinding, accepted: Sequence[AcceptedEntry]) -> Repo
     entry = accepting_entry(finding.fingerprint, accepted)
     assert entry is not None, "the updated entries accept each finding"
     return msgspec.structs.replace(finding, accepted=entry.as_reported(), is_newly_accepted=finding.accepted is None)
-
-
-def _former_findings(result: ScanResult, numbers: Mapping[str, int]) -> tuple[str, ...]:
-    final = {finding.fingerprint for finding in result.findings}
-    cause_numbers = {}
-    for finding in result.findings:
-        for variant in finding.joined:
-            cause_numbers[variant.fingerprint] = numbers[finding.fingerprint]
-    sentences = []
-    for fingerprint, number in numbers.items():
-        if fingerprint in final:
-            continue
-        if (cause_number := cause_numbers.get(fingerprint)) is not None:
-            sentences.append(f"Finding {number} has the same cause as finding {cause_number}, which now includes it.")
-        else:
-            sentences.append(f"Finding {number} is withdrawn, because later results did not confirm it.")
-    return tuple(sentences)
-
-
-def describe_finding(finding: Finding, number: int, accepted: Sequence[AcceptedEntry]) -> ReportedFinding:
-    """Return a finding as the report would have it if the scan ended now."""
-    descriptions = (finding.description, *finding.symptoms)
-    caveats = dict.fromkeys(description.caveat for description in descriptions)
-    text = paragraph(*(description.text for description in descriptions), *caveats)
-    if titles := [f'"{variant.title}"' for variant in finding.variants]:
-        text += f" The same cause explains {format_names(titles)}."
-    named_requests = {*finding.details.pair, *(variant.request for variant in finding.variants)}
-    if other_requests := [request_label(name) for name in finding.requests[1:] if name not in named_requests]:
-        text += f" This also affects {format_names(other_requests)}."
-    entry = acceptance_of(finding, accepted)
-    return ReportedFinding(
-        number=number,
-        fingerprint=finding.fingerprint,
-        check=finding.check,
-        severity=finding.severity,
-        title=finding.description.title,
-        text=paragraph(text, _describe_new_part(finding, accepted)),
-        fix=finding.description.fix,
-        replay=finding.replay,
-        accepted=None if entry is None else entry.as_reported(),
-        details=finding.details,
-    )
-
-
-def _describe_new_part(finding: Finding, accepted: Sequence[AcceptedEntry]) -> str:
-    """Return why a finding is new although it has an entry, or an empty string."""
-    if titles := [f'"{variant.title}"' for variant in new_variants(finding, accepted)]:
-        return f"Only a part of this was accepted before, and not {format_names(titles)}."
-    labels = [request_label(name) for name in new_requests(finding, accepted)]
-    if not labels:
-        return ""
-    return (
-        f"This is not accepted for {format_names(labels)}, because an entry covers only the requests that it names. "
-        "To accept it there too, add --update-accepted."
-    )
 
 
 def _facts(result: ScanResult) -> tuple[tuple[str, str], ...]:

@@ -114,7 +114,7 @@ def test_a_finding_is_printed_at_once_and_the_end_adds_only_what_is_new(capsys: 
         description=replace(TIMEOUT.description, fix=f"{TIMEOUT.description.fix} Set `socket_timeout`."),
         details=FindingDetails(location=(SourceLine("shop.py", 7),)),
     )
-    end = ending(replace(RESULT, findings=(later, DUPLICATE_WRITE)), view)
+    end = ending(replace(RESULT, findings=(later, DUPLICATE_WRITE), announced=(later.fingerprint,)), view)
     assert not early.err
     for part in ("was still waiting", TIMEOUT.description.fix[:30], TIMEOUT.replay):
         assert part in early.out

@@ -41,7 +41,7 @@ from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.planning import pairs
 from raftchaos.scan.planning.data_writes import writes_of_data
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.results.scan_result import Damage, severity_rank
+from raftchaos.scan.results.scan_result import Damage, Flaw, FlawKind, severity_rank
 
 # ---- Two copies
 
@@ -145,19 +145,27 @@ def _damage_of_copies(
     related_tables = [write.change.table for write in (stale_write, weakness.call) if write and write.change]
     # Requests with one route may take different branches, as when one creates what the other changes.
     write = weakness.call or stale_write
-    origins = [profile.name, route_of(profile) if write is None else _origin_of(write, profile)]
+    flaws = [
+        _missing_lock("request", profile.name),
+        _missing_lock("write", route_of(profile), "" if write is None else write.name),
+    ]
     lost_columns = [anomaly.quantity for anomaly in evidence.anomalies if anomaly.kind is AnomalyKind.LOST_UPDATE]
-    origins += [f"{column.name}.{column.column}" for column in lost_columns if column.name != "*"]
-    return structs.replace(
-        weakness.damage,
-        related_tables=tuple(related_tables),
-        origins=tuple(origins),
-        unguarded_writes=() if stale_write is None else (_origin_of(stale_write, profile),),
-    )
+    flaws += [
+        _missing_lock("column", f"{column.name}.{column.column}") for column in lost_columns if column.name != "*"
+    ]
+    if stale_write is not None:
+        flaws.append(_unguarded_write(stale_write, profile))
+    return structs.replace(weakness.damage, related_tables=tuple(related_tables), flaws=tuple(flaws))
 
 
-def _origin_of(write: Call, profile: RequestProfile) -> str:
-    return f"{route_of(profile)}: {write.name}"
+def _missing_lock(*place: str, is_observed: bool = False) -> Flaw:
+    """Return the flaw that no lock protects something. The first name says what kind of thing that is."""
+    return Flaw(FlawKind.MISSING_LOCK, place, is_observed=is_observed)
+
+
+def _unguarded_write(write: Call, profile: RequestProfile, *, is_observed: bool = False) -> Flaw:
+    """Return the flaw that a write can come between another request's read and its use."""
+    return _missing_lock("unguarded write", route_of(profile), write.name, is_observed=is_observed)
 
 
 # ---- Pairs
@@ -202,7 +210,7 @@ def weakness_of_pair(comparison: PairComparison, rejected: Call | None, knowledg
     return Weakness(
         severity=severity,
         evidence=evidence,
-        cause=f"{damage.pair}:{damage.tables[0].replace(':', ' ') if anomalies else 'server_error'}",
+        cause=f"{_name_of_pair(comparison)}:{damage.tables[0].replace(':', ' ') if anomalies else 'server_error'}",
         call=call,
         read=read,
         partner=Partner(held.name, other.name, *_calls_to_show(race, 1, damaging_writes, other_reads)),
@@ -240,32 +248,34 @@ def _rank_for_pair(
     )
 
 
+def _name_of_pair(comparison: PairComparison) -> str:
+    routes = [route_of(profile) for profile in comparison.baseline.own_profiles]
+    return f"two users at {routes[0]}" if comparison.baseline.pair.is_of_two_users else " beside ".join(routes)
+
+
 def _damage_of_pair(
     comparison: PairComparison, anomalies: Sequence[Anomaly], rejected: Call | None, knowledge: Knowledge
 ) -> Damage:
     """Return the damage, with what decides whether other findings have the same cause."""
-    routes = [route_of(profile) for profile in comparison.baseline.own_profiles]
-    action = f"two users at {routes[0]}" if comparison.baseline.pair.is_of_two_users else " beside ".join(routes)
     quantities = [anomaly.quantity for anomaly in anomalies]
-    origins = [action]
+    # Whatever the two requests damage together, the trial shows that neither waits for the other.
+    flaws = [_missing_lock("pair", _name_of_pair(comparison), is_observed=True)]
     if quantities:
-        origins.append(f"pairs at {quantities[0].name}")
+        flaws.append(_missing_lock("table", quantities[0].name))
     # A request loses an update for the same reason beside its own copy.
-    origins += [f"{quantity.name}.{quantity.column}" for quantity in quantities if quantity.column]
-    unguarded_writes = []
+    flaws += [_missing_lock("column", f"{each.name}.{each.column}") for each in quantities if each.column]
     # One request can overwrite the other's change although each is safe beside its own copy.
     overwriting_kinds = (AnomalyKind.LOST_UPDATE, AnomalyKind.OVERWRITTEN)
     if anomalies and not any(anomaly.kind in overwriting_kinds for anomaly in anomalies):
         for write in _writes_of_both(comparison.run, knowledge):
             # Many steps add a comment or the like, so a new row counts only if it is the damage.
             if write.updated_columns or table_of(write) == quantities[0].name:
-                unguarded_writes += [_origin_of(write, profile) for profile in comparison.baseline.own_profiles]
+                profiles = comparison.baseline.own_profiles
+                flaws += [_unguarded_write(write, profile, is_observed=True) for profile in profiles]
     return Damage(
         tables=tuple(dict.fromkeys(quantity.name for quantity in quantities)),
         related_tables=() if rejected is None else rejected.tables_written,
-        origins=tuple(origins),
-        pair=action,
-        unguarded_writes=tuple(dict.fromkeys(unguarded_writes)),
+        flaws=tuple(dict.fromkeys(flaws)),
     )
 
 

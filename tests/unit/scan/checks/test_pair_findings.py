@@ -18,7 +18,7 @@ from raftchaos.scan.reports import render_scan_report
 from raftchaos.scan.reports.details import copies_lines
 from raftchaos.scan.results.finding_details import EventKind, FindingDetails, SourceLine, TimelineEvent
 from raftchaos.scan.results.same_cause import join_same_cause
-from raftchaos.scan.results.scan_result import Dependency, Finding, Problem, ScanResult
+from raftchaos.scan.results.scan_result import Dependency, Finding, Flaw, FlawKind, Problem, ScanResult
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.repeated_requests import Service, write
 from tests.support.request_pairs import (
@@ -162,7 +162,10 @@ def test_the_fingerprint_does_not_depend_on_the_order_of_the_writes() -> None:
 def test_all_damage_of_one_pair_is_one_finding() -> None:
     state = unpaid_ticket()
     payments = finding_of(edits(PAY), f"{READ}; | {OPEN}; {PAY}", f"{READ}; {TITLE}; {PAY}")
-    of_other_pair = replace(payments, damage=replace(payments.damage, pair="other", origins=("other",)))
+    of_other_pair = replace(
+        payments,
+        damage=replace(payments.damage, flaws=(Flaw(FlawKind.MISSING_LOCK, ("pair", "other"), is_observed=True),)),
+    )
 
     assert [len(finding.variants) for finding in join_same_cause([state, payments])] == [1]
     assert len(join_same_cause([state, of_other_pair])) == 2

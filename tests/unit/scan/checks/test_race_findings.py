@@ -141,7 +141,7 @@ def test_a_lost_update_may_join_those_of_other_requests_only_if_its_table_is_kno
     table: str, columns: list[str]
 ) -> None:
     weakness = lost_update(write(f"UPDATE {table}", total=1), write(f"UPDATE {table}", total=2))
-    assert weakness.damage.origins == ("POST /checkout", f"POST /checkout: UPDATE {table}", *columns)
+    assert [flaw.place[1] for flaw in weakness.damage.flaws if flaw.place[0] == "column"] == columns
 
 
 def test_an_entry_or_a_replay_that_names_no_damage_stands_for_no_race() -> None:

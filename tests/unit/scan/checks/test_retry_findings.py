@@ -122,7 +122,7 @@ def after_deadlock(check: Check, name: str, writes: Sequence[Call], reaction: Se
         pytest.param([LETTER, SHIPMENT], ["COMMIT"], True, id="the same write"),
         pytest.param([LETTER, SHIPMENT], ["ROLLBACK"], False, id="a rollback"),
         pytest.param([SHIPMENT, LETTER], ["COMMIT"], False, id="another write"),
-        pytest.param([write("INSERT notes"), SHIPMENT], ["COMMIT"], False, id="other damage"),
+        pytest.param([write("INSERT notes"), SHIPMENT], ["COMMIT"], True, id="other damage"),
     ],
 )
 def test_an_ignored_deadlock_is_one_finding_whichever_check_has_seen_it(

@@ -15,7 +15,7 @@ from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.results.acceptance import acceptance_of, new_requests
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent
 from raftchaos.scan.results.same_cause import join_same_cause
-from raftchaos.scan.results.scan_result import Damage, ScanResult, Variant
+from raftchaos.scan.results.scan_result import Damage, Flaw, FlawKind, ScanResult, Variant
 from raftchaos.scan.wording.accepted import parse_accepted, with_findings
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.report.scan_results import DUPLICATE_WRITE, RESULT, TIMEOUT
@@ -186,7 +186,7 @@ def test_an_update_keeps_the_requests_that_a_scan_has_not_seen() -> None:
 
 
 def test_each_of_two_joined_findings_is_accepted_for_its_own_requests() -> None:
-    damage = Damage(origins=("a common write",))
+    damage = Damage(flaws=(Flaw(FlawKind.MISSING_LOCK, ("a common write",)),))
     first = replace(TIMEOUT, fingerprint="timeout:a", sites=(Site("GET /a"), Site("GET /both")), damage=damage)
     second = replace(TIMEOUT, fingerprint="timeout:b", sites=(Site("GET /b"), Site("GET /both")), damage=damage)
 

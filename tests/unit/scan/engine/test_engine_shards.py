@@ -22,7 +22,7 @@ from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.results.merge import merge_results
-from raftchaos.scan.results.scan_result import CaseGroup, Damage, ScannedShard, ScanResult, Subject
+from raftchaos.scan.results.scan_result import CaseGroup, Damage, Flaw, FlawKind, ScannedShard, ScanResult, Subject
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.wording.summary import build_scan_report, merge_reports, with_result
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
@@ -201,7 +201,7 @@ def test_the_shards_of_different_scans_are_refused(other: ScanResult) -> None:
 def test_the_findings_of_different_shards_are_joined_if_they_have_one_cause(column: str, count: int) -> None:
     def result(number: int, lost_column: str) -> ScanResult:
         site = Site(f"POST /{number}", "a", "UPDATE carts")
-        damage = Damage(tables=("carts",), origins=(site.request, lost_column))
+        damage = Damage(tables=("carts",), flaws=(Flaw(FlawKind.MISSING_LOCK, ("column", lost_column)),))
         finding = replace(TIMEOUT, fingerprint=site.request, sites=(site,), damage=damage)
         case = Case(finding.check, site, CaseStatus.FINDING, fingerprints=(finding.fingerprint,))
         return replace(passing(number), findings=(finding,), cases=(case,))

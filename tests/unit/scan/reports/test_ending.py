@@ -20,7 +20,6 @@ from raftchaos.proxy.results.calls import WriteOperation
 from raftchaos.scan.model.cases import Gap, GapKind, NotTested, Site, kind_of_gap
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.reports.findings import suspicion_notes
 from raftchaos.scan.results.left_behind import ChangedRecord, ChangeOrigin, LeftRecords, RowComparison, TableChange
 from raftchaos.scan.results.next_step import Action, main_obstacles, next_action
 from raftchaos.scan.results.report import ScanReport
@@ -51,7 +50,7 @@ SHARD = ScannedShard(
 
 def printed_ending(report: ScanReport, details: str = DETAILS) -> list[str]:
     """Return what follows the findings and the suspicions in a terminal, without the blank line before it."""
-    bare = replace(report, findings=(), former_findings=(), reasons=(), trials=None)
+    bare = replace(report, findings=(), former_findings=(), suspicions=(), trials=None)
     blank_line, *lines = (render_markup(str(part), color=False) for part in scan_parts(bare, details=details))
     assert not blank_line
     return lines
@@ -140,7 +139,7 @@ def test_any_ending_fits_and_its_counts_agree_with_the_report(
     if result.changed_records or (result.row_comparison is not None and result.row_comparison.existing_rows):
         assert any(line.startswith("The scan changed or deleted") for line in lines)
     if not result.is_replay:
-        assert count_before(" suspicion", report.ending.outcome) == len(suspicion_notes(report))
+        assert count_before(" suspicion", report.ending.outcome) == len(report.suspicions)
         assert_each_site_is_counted_once(result, report)
 
 

@@ -118,16 +118,14 @@ def test_junit_never_passes_what_was_accepted_or_only_partly_reached() -> None:
 def test_a_finding_has_the_number_of_its_announcement_in_every_format() -> None:
     result = replace(TWO_FINDINGS, announced=(TIMEOUT.fingerprint, "isolation:db", DUPLICATE_WRITE.fingerprint))
     report = with_result(build_scan_report(result), result)
-    assert [reported.number for reported in report.findings] == [3, 1]
+    assert [reported.number for reported in report.findings] == [1, 3]
     texts = {form: render_scan_report(report, form=form) for form in ("html", "markdown", "junit", "sarif")}
     for form, text in {**texts, "terminal": "\n".join(terminal_lines(report))}.items():
-        for number, each in ((1, TIMEOUT), (3, DUPLICATE_WRITE)):
-            label = f"Finding {number}:" if form in ("junit", "sarif") else f"{number}."
-            if form in ("html", "markdown"):  # Numbers in their headings would seem to be out of order.
-                assert f"{label} {each.description.title}" not in text
-                assert text.rindex(each.description.title) < text.index(f"Finding {number} of this scan.")
-            else:
-                assert f"{label} {each.description.title}" in text
+        label = "Finding {}: {}" if form in ("junit", "sarif") else "{}. {}"
+        first = label.format(1, TIMEOUT.description.title)
+        last = label.format(3, DUPLICATE_WRITE.description.title)
+        assert first in text
+        assert last in text[text.index(first) :]
         assert "Finding 2 is withdrawn" in text
 
 
@@ -135,7 +133,7 @@ def test_the_html_report_begins_with_links_to_the_findings_and_folds_their_code(
     result = replace(RESULT, findings=(replace(TIMEOUT, details=FindingDetails(fix_code="set_timeout()")),))
     page = render_scan_report(with_result(build_scan_report(result), result), form="html")
     first_section, second_section = page.split("<section")[1:3]
-    assert '<li><a href="#finding-1">' in first_section
+    assert '<li>1. <a href="#finding-1">' in first_section
     assert 'id="finding-1"' in second_section
     assert "set_timeout()" in second_section.partition("<details>")[2].partition("</details>")[0]
 
@@ -208,6 +206,8 @@ def test_the_json_form_keeps_its_documented_fields() -> None:
     assert (document["formatVersion"], document["verdict"]) == (4, "failed")
     assert [reported["severity"] for reported in document["findings"]] == ["high", "medium"]
     assert document["findings"][0].keys() == {
+        "requests",
+        "variants",
         "details",
         "number",
         "fingerprint",
