@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 _MAX_SEPARATE_WARNINGS: Final = 6
 """If there are more warnings than this, those with the same metric and urgency are shown as one."""
+_LEAK_CAVEAT: Final = "a leak shows once it has come a quarter of the way to its limit"
+"""The reason why an empty list is no all-clear: a disk may be filling steadily, and not be listed yet."""
 _STYLES: Final = {InsightStatus.BREACHED: "red", InsightStatus.APPROACHING: "yellow"}
 _CAUSE_TEXTS: Final = {
     UncheckedCause.FAILED: "declared failed",
@@ -80,17 +82,21 @@ def next_limit_lines(status: ClusterStatus) -> list[str]:
         parts.append(f"no forecast yet at {format_names(status.nodes_without_forecasts)}")
     if status.unchecked_nodes:
         parts.append(f"unknown at {format_names([unchecked.node for unchecked in status.unchecked_nodes])}")
-    unknown = [f"{metric} at {node}" for node, metrics in status.unknown_resources.items() for metric in metrics]
+    named_nodes = {*status.nodes_without_forecasts, *(unchecked.node for unchecked in status.unchecked_nodes)}
+    unknown = []
+    for node, metrics in status.unknown_resources.items():
+        if node not in named_nodes:
+            unknown += [f"{metric} at {node}" for metric in metrics]
     unknown += [summary.name for summary in status.objectives if summary.is_unknown]
     if unknown:
         parts.append(f"unknown for {format_names(unknown)}")
     if breaches - listed:
         if not lines and not parts:
-            parts.append("nothing else is expected to run out")
+            parts.append(f"nothing else so far ({_LEAK_CAVEAT})")
         parts.insert(0, "the warnings below say what is beyond its limit already")
     if parts:
         lines.append(escape("; ".join(parts)))
-    return lines or ["no resource is expected to run out"]
+    return lines or [f"nothing so far ({_LEAK_CAVEAT})"]
 
 
 def report_ages_text(ages: Mapping[str, float]) -> str:

@@ -101,14 +101,24 @@ async def test_the_next_limit_is_shown_but_only_a_warning_about_the_next_hour_ma
 async def test_a_resource_without_an_insight_is_not_said_to_last(served: ServedPeers, ask: AsyncCliRunner) -> None:
     cpu = replace(insights.WARNING, metric="cpu_percent", status=InsightStatus.OK, crossing=None)
     analysts = [ReportingAnalyst(served, peer, cpu) for peer in served.peers]
-    assert "no resource is expected to run out" in (await ask("status")).out
+    assert "nothing so far (a leak shows once" in (await ask("status")).out
     analysts[1].report = replace(analysts[1].report, unknown_resources=("memory_percent",))
     assert re.search("next to run out +unknown for memory_percent at node-2", (await ask("status")).out)
 
 
+async def test_the_resources_of_a_node_without_forecasts_are_not_listed_one_by_one(
+    served: ServedPeers, ask: AsyncCliRunner
+) -> None:
+    analyst = ReportingAnalyst(served, served.peers[0])
+    analyst.report = replace(analyst.report, unknown_resources=("memory_percent",))
+    text = (await ask("status")).out
+    assert "no forecast yet at node-1" in text
+    assert "unknown for" not in text
+
+
 async def test_a_busy_cpu_does_not_hide_that_the_resources_will_last(served: ServedPeers, ask: AsyncCliRunner) -> None:
     analysts = [ReportingAnalyst(served, peer, BUSY_CPU) for peer in served.peers]
-    assert "nothing else is expected to run out" in (await ask("status")).out
+    assert "nothing else so far" in (await ask("status")).out
     analysts[1].report = replace(analysts[1].report, unknown_resources=("memory_percent",))
     assert "nothing else" not in (await ask("status")).out
 

@@ -92,6 +92,8 @@ def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
             finding = None
     # Beside a failure, the count of another probe's good checks would only confuse.
     main_reasons = (*task.reasons[:1], *(reason for reason in task.reasons[1:] if reason.code != _SURVIVED_CODE))
+    # The user of `init` has written no assertion, and the cell's label already says that the audit has failed.
+    category = None if finding is CellFinding.LOST_WRITES else task.reason_category
     return MatrixCell(
         position=position,
         experiment=task.name,
@@ -100,7 +102,7 @@ def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
         task=task.id,
         verdict=verdict,
         nodes=_nodes_of_service(report),
-        explanation=explain_verdict(replace(task, reasons=main_reasons)),
+        explanation=explain_verdict(replace(task, reasons=main_reasons, reason_category=category)),
         has_redirect_errors=_has_switch_errors(report),
         advice=_advice(report, outcome),
         restarts=observed.restarts if observed else 0,

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.reasons.assertions import DefectiveWrites, WritesVerified
 from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, NoOpenConnection
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
@@ -215,6 +216,14 @@ def test_only_an_audit_checks_the_jobs_of_a_worker(audit_passed: bool | None, la
     table = text.matrix_table([judge_cell(DOWN, with_service(report, assertions=(audit,)))])
     assert table.rows == [["shop → db", label]]
     assert any("whether shop lost jobs" in note for note in table.notes) == is_unchecked
+
+
+def test_a_failed_audit_is_not_called_an_assertion() -> None:
+    audit = AssertionOutcome("audit", False, "", AssertionKind.AUDIT)
+    report = with_service(recovered(Verdict.FAILED, None, RESUMED), assertions=(audit,))
+    report = with_reason(report, WritesVerified("jobs", 9, 0, 0, True, lost=DefectiveWrites(1, ((5, 5),), 0, 0)))
+    cell = judge_cell(DOWN, replace(report, task=replace(report.task, reason_category=ReasonCategory.ASSERTION)))
+    assert str(cell.explanation).startswith("of 9 confirmed writes")
 
 
 def test_a_service_that_misses_a_new_address_is_told_where_addresses_are_cached() -> None:
