@@ -22,7 +22,7 @@ of the oracle says that one of them may not. The anomaly is then *doubtful*, and
 | the premise | it may not hold for |
 |---|---|
 | The quantity is the requests' work. | what counts their attempts: a log, a queue, a sequence, or a rate limit |
-| Its value is final. | work that follows the response, a charge that was refunded, or a pending row |
+| Its value is final. | what a job or a later step completes, a refunded charge, or a pending row |
 | The order determines that value. | what a request has observed of its own attempt, such as a concurrent request |
 
 Nothing is compared that the trace does not show, such as the rows that a foreign key may have removed. An exception

@@ -112,7 +112,7 @@ class Baseline(ABC):
         return call_key(write) in self._idle_writes or self.classifier.is_write_of_readers(write)
 
     def is_occasional(self, write: Call) -> bool:
-        """Return whether only some clean runs make a write, so that the serial runs may have agreed by chance."""
+        """Return whether only some clean runs make a write, so that its absence says nothing about a request."""
         is_regular = any(profile.distinct_call(write) for profile in self.own_profiles)
         return not is_regular and any(call_key(write) in profile.occasional_calls for profile in self.own_profiles)
 

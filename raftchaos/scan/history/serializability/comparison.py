@@ -3,7 +3,7 @@
 1. The baseline names the orders that the run may match, and the quantities that are compared.
 2. Each quantity is compared with all of those orders, by `counts` or by `values`. One that matches none is an anomaly.
 3. `row_judge` lets the rows confirm or refute that, and lets them judge what the statements cannot show.
-4. An anomaly becomes doubtful if one of the `premises` may not hold for it.
+4. An anomaly becomes doubtful if one of the `premises` may not hold for it, or if a later step repairs it.
 5. A quantity that matches only one order is fine by itself. But if another one matches only the other order, no serial
    run has both, and they are *unbalanced*.
 

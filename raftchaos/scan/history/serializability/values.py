@@ -81,8 +81,6 @@ class _ColumnComparison:
 
     def with_all_orders(self) -> Anomaly | None:
         """Return how the column lacks what all orders have in common."""
-        if self._is_hidden_in(self._serial_runs):
-            return None
         if self._is_undone():
             return Anomaly(AnomalyKind.OVERWRITTEN, self._column, Aspect.FINAL_VALUE)
         if self._lacks_update():
@@ -91,9 +89,6 @@ class _ColumnComparison:
             kind = AnomalyKind.LOST_UPDATE if self._replaces_usual_result() else AnomalyKind.DUPLICATE
             return Anomaly(kind, self._column, Aspect.CHANGE_COUNT)
         return None
-
-    def _is_hidden_in(self, serial_runs: Sequence[Run]) -> bool:
-        return any(row_updates.is_hidden_by_deletion(serial, self._column) for serial in serial_runs)
 
     def _is_undone(self) -> bool:
         """Return whether a row has got the state in which all serial runs leave it, and then another one."""
@@ -173,8 +168,6 @@ class _ColumnComparison:
         return self._orders[-1:] if once < twice <= actual else self._orders
 
     def _with_order(self, order: Order) -> Anomaly | None:
-        if self._is_hidden_in(order):
-            return None
         return (
             self._repeated_number(order)
             or self._other_new_numbers(order)

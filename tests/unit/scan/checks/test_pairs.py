@@ -419,6 +419,16 @@ def test_two_runs_are_no_two_users_if_the_second_finds_the_data_of_the_first() -
     assert (pair.judge(pair.first_run), pair.races) == (Gap.ONE_RUN_AT_A_TIME, [])
 
 
+def test_two_users_may_differ_in_a_write_that_only_some_clean_runs_make() -> None:
+    pair = TwoRequests((bill("{run}"), f"{bill('{run1}')}; {PAY}"))
+    assert not pair.knowledge.serial_orders(pair.pair).serial_runs
+
+    profile = pair.knowledge.profiles[EARLIER]
+    pair.knowledge.profiles[EARLIER] = replace(profile, occasional_calls=frozenset({("db", "INSERT payments")}))
+
+    assert pair.knowledge.serial_orders(pair.pair).serial_runs
+
+
 def test_a_pair_is_not_tested_if_the_flow_mostly_breaks_before_it() -> None:
     two_users = TwoRequests((bill("{run}"), bill("{run1}")))
     for pair, sends, gap in (
