@@ -393,12 +393,13 @@ async def test_commands_are_shown_without_their_values(
 async def test_the_page_claims_no_more_than_is_known(
     cluster: Cluster, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
-    first, second = cluster.start(2).running()
+    first, second, third = cluster.start(3).running()
     address = link(cluster)
     await browser.open(address)
     # Other tests may saturate this machine.
     await browser.until("/^(It is safe to start|The CPU usage at)/.test(document.querySelector('h1')?.innerText)")
     second.kill()
+    third.kill()
     await browser.sees("There is no quorum")
     await browser.sees("cannot reach a majority; what you see is from ")
     await browser.sees(f"none is active at {first.name}")
@@ -412,7 +413,7 @@ async def test_the_page_claims_no_more_than_is_known(
     await browser.open("about:blank")
     await browser.open(address)  # This browser has already used the link.
     await browser.sees("No peer responds")
-    for peer in (first, second):
+    for peer in (first, second, third):
         peer.start()
     await browser.sees("Everything is halted.")
     await browser.click("Sign out")

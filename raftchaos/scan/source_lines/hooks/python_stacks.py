@@ -99,7 +99,10 @@ def _stacks() -> list[dict[str, Any]]:
         innermost_frames += [greenlet.gr_frame for greenlet in _instances(sys.modules["greenlet"].greenlet)]
     threads = [{"frames": _describe_stack(_calling_frames(frame))} for frame in innermost_frames]
     tasks = _task_stacks(sys.modules["asyncio"]) if "asyncio" in sys.modules else ()
-    stacks = [*threads, *({"frames": _describe_stack(frames), "isTask": True} for frames in tasks)]
+    stacks: list[dict[str, Any]] = [
+        *threads,
+        *({"frames": _describe_stack(frames), "isTask": True} for frames in tasks),
+    ]
     packages = _named_packages()
     return [{**stack, "namedPackages": packages} for stack in stacks]
 
