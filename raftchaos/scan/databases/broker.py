@@ -23,14 +23,14 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _TIMEOUT_SECONDS: Final = 3.0
-"""The time for all keys of a server. One with more keys than that allows counts as unread."""
+"""The timeout for reading all keys of a server. A server that takes longer counts as unread."""
 _KEYS_PER_SCAN: Final = 1000
 _MAX_MEMBERS: Final = 10_000
-"""Of a larger collection, only the size is read."""
+"""The size above which a collection's members are only counted, and not read."""
 _SIZE_COMMANDS: Final = {b"list": "LLEN", b"set": "SCARD", b"zset": "ZCARD", b"stream": "XLEN", b"hash": "HLEN"}
 _FAILED: Final = re.compile(rb"(?<![a-z])(failed|failures?|dead|deadletters?|dlq|xq)(?![a-z])", re.IGNORECASE)
 _REGISTRY: Final = re.compile(rb"(^|[:.])_*(workers|binding|heartbeats|processes|completed|finished)_*($|[:.])")
-"""The sets in which workers announce themselves after each start, and those of the jobs that are done."""
+"""The keys of the sets that hold no waiting jobs: the registries of workers, and the lists of finished jobs."""
 _ID: Final = re.compile(rb"[\da-f-]{8,}|\d+")
 
 BrokerEntries = Mapping[bytes, frozenset[object]]
@@ -98,16 +98,16 @@ async def _read_database(client: Redis) -> dict[bytes, frozenset[object]]:
 
 
 def _may_hold_jobs(key: bytes, kind: bytes) -> bool:
-    """Return whether the members of a key may be jobs. Those of most hashes are the fields of a single record."""
+    """Return whether the members of a key may be jobs. Most hashes hold a single record instead."""
     if kind not in _SIZE_COMMANDS:
         return False
     return kind == b"list" or bool(_FAILED.search(key)) or not (kind == b"hash" or _REGISTRY.search(key))
 
 
 async def _members(client: Any, key: bytes, kind: bytes) -> frozenset[object]:
-    """Return the members of a collection. Where they are only counted, numbers stand for them."""
+    """Return the members of a collection. For a stream or a large collection, return a range of numbers instead."""
     size = await client.execute_command(_SIZE_COMMANDS[kind], key)
-    if kind == b"stream" and size and not _FAILED.search(key):  # Without a group, it is a log of events.
+    if kind == b"stream" and size and not _FAILED.search(key):  # Without a group, a stream is a log of events.
         size = sum(group["pending"] + (group.get("lag") or 0) for group in await client.xinfo_groups(key))
     if kind == b"stream" or size > _MAX_MEMBERS:
         return frozenset(range(max(0, size - _MAX_MEMBERS), size))
@@ -119,7 +119,7 @@ async def _members(client: Any, key: bytes, kind: bytes) -> frozenset[object]:
 
 
 def count_new_entries(before: BrokerEntries, after: BrokerEntries) -> Counter[bytes]:
-    """Count the members that are new, by the keys of their collections without the IDs in those."""
+    """Count the new members of each collection. Keys that differ only in their IDs are counted together."""
     counts: Counter[bytes] = Counter()
     for key, members in after.items():
         counts[_ID.sub(b"*", key)] += len(members - before.get(key, frozenset()))

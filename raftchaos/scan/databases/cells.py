@@ -22,7 +22,7 @@ from raftchaos.scan.history.classifier import names_state, words_of
 from raftchaos.scan.model.rows import Cell, CellChange, CellKind
 
 _HASH_KEY: Final = secrets.token_bytes()
-"""It is never stored, so a guess cannot be tested against a digest."""
+"""The key of the digests. It is never stored, so nobody can test a guessed value against a digest."""
 _HASH_BYTES: Final = 8
 _STATE: Final = re.compile(r"[a-z]{1,12}([ _-][a-z]{1,12}){0,2}|[A-Z]{1,12}([ _-][A-Z]{1,12}){0,2}")
 """Up to three words in one case, which excludes names, addresses and tokens."""
@@ -34,7 +34,7 @@ _PRIVATE_WORDS: Final = re.compile(
     r"|\b(code|number|num|no|card)$"
 )
 _COUNTABLE_KINDS: Final = (CellKind.NUMBER, CellKind.EMPTY)
-"""Many counters begin as NULL, which stands for 0."""
+"""The kinds of old value from which a difference is computed. Many counters begin as NULL, which counts as 0."""
 _FLAG_TEXTS: Final = {"t": "true", "true": "true", "1": "true", "f": "false", "false": "false", "0": "false"}
 
 
@@ -100,7 +100,7 @@ def _cell(table: str, column: Column, value: object) -> Cell:
 
 
 def _number_in(value: object) -> Decimal | None:
-    """Return the finite number that a value is, or None. It may have a currency and, in SQLite, any type."""
+    """Return a value as a finite number, or None if it is not one, such as an amount with a currency sign."""
     try:
         number = Decimal(str(value))
     except InvalidOperation:

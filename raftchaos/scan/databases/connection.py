@@ -21,10 +21,10 @@ from raftchaos.scan.model.rows import UnreadReason
 STATEMENT_SECONDS: Final = 3
 """The time after which the server cancels a statement."""
 MAX_VALUE_BYTES: Final = 128
-"""The server replaces a longer value with its hash, so that large texts and files take no memory here."""
+"""The length above which the server returns a value's hash, so that large texts and files take no memory here."""
 _CONNECT_SECONDS: Final = 3.0
 _RESPONSE_SECONDS: Final = 2.0 * STATEMENT_SECONDS
-"""Only a server that hangs, or a pooler without a free connection, takes this long."""
+"""The timeout for a response. Only a server that hangs, or a pooler without a free connection, takes this long."""
 
 
 class LoginFailed(Exception):
@@ -113,7 +113,7 @@ class Connection(ABC):
         """End the session at once, which releases its locks, and interrupts a thread that waits for the server."""
         self._is_aborted = True
         if (stream := self._socket) is not None:
-            with contextlib.suppress(OSError):  # It has ended already.
+            with contextlib.suppress(OSError):  # The connection has ended already.
                 stream.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
@@ -157,7 +157,10 @@ class Connection(ABC):
 
     @abstractmethod
     def select_joined(self, expression: str, source: str) -> list[str]:
-        """Return the values of an expression without spaces for all rows. They arrive as one, which is much faster."""
+        """Return an expression's value for each row.
+
+        The values travel as one text for speed, so none may have a space.
+        """
 
     @abstractmethod
     def is_replica(self) -> bool:

@@ -17,7 +17,7 @@ from raftchaos.scan.history.classifier import words_of
 _INTEGER: Final = re.compile(r"-?\d{1,19}")
 _UUID: Final = re.compile(r"(?i)[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}")
 _SHOWN_UUID_LENGTH: Final = 8
-"""This is enough to find the row. The whole value may be a token, such as that of a shared link."""
+"""The number of a UUID's characters that are shown: enough to find the row. The whole value may be a secret token."""
 _IDENTIFIER_WORDS: Final = ("id", "uuid", "guid", "pk")
 _PRIVATE_WORDS: Final = re.compile(
     r"session|token|secret|credential|passw|nonce|invit|verif|confirm|reset|recover|magic|cache|passport|national"
@@ -38,7 +38,7 @@ def public_key(table: str, columns: Sequence[Column], row: RowVersions) -> str |
     texts = []
     for part in _parts_of(row):
         text = str(part)
-        # A snapshot does not say which columns form the key, so each one that may be it must have a harmless name.
+        # A snapshot does not say which columns form the key, so each candidate must have a harmless name.
         names = [
             column.name
             for column, value in zip(columns, values, strict=True)

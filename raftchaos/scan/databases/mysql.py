@@ -37,9 +37,9 @@ _REASONS_BY_ERROR: Final = {
 }
 """The errors of a login that say nothing about its password."""
 _MAX_JOINED_BYTES: Final = 2**20
-"""This is enough for the versions of all rows that are read from one table."""
+"""The limit on the result of GROUP_CONCAT. It is enough for the versions of all rows that are read from one table."""
 _LIMITS: Final = {"lock_wait_timeout": 1, "group_concat_max_len": _MAX_JOINED_BYTES}
-"""One second is the shortest wait for a lock that MySQL allows."""
+"""The server variables for each statement. One second is the shortest wait for a lock that MySQL allows."""
 
 _WHOLE_NUMBERS: Final = frozenset({"tinyint", "smallint", "mediumint", "int", "bigint"})
 _NUMBERS: Final = _WHOLE_NUMBERS | {"decimal", "float", "double"}
@@ -107,7 +107,7 @@ class MySqlConnection(Connection):
         return "MariaDB" in self._driver.get_server_info()
 
     def _begin(self) -> None:
-        # It applies only to the next transaction. Under SERIALIZABLE as the server's default, a read would lock rows.
+        # The level applies only to the next transaction. Under a default of SERIALIZABLE, a read would lock rows.
         self.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         self.execute("START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT")
 
@@ -208,7 +208,7 @@ def _may_be_large(column: _CatalogColumn) -> bool:
 
 
 def _exact(column: _CatalogColumn) -> str:
-    """Return the expression for a value whose text has all its digits. That of a FLOAT has only six."""
+    """Return the expression for a column's exact value. By default, MySQL prints only six digits of a FLOAT."""
     name = _quote(column.name)
     return {"float": f"({name} + 0e0)", "bit": f"({name} + 0)"}.get(column.data_type, name)
 

@@ -40,13 +40,13 @@ _SETTING_NAME: Final = re.compile(
     "(?P<prefix>.*?)(?:" + "|".join(f"(?P<{field}>{names})" for field, names in _FIELD_NAMES.items()) + ")"
 )
 _SHELL_VARIABLES: Final = ("PWD", "USER", "USERNAME", "UID", "HOSTNAME")
-"""They are named like the parts of a login, but describe the user's own session."""
+"""The variables that are named like the parts of a login, but describe the user's shell session."""
 _URL: Final = re.compile(r"(?:jdbc:|r2dbc:)?(?P<scheme>[\w+]+)://(?P<rest>\S+)")
 _GO_MYSQL_DSN: Final = re.compile(r"(?P<user>[^:]+):(?P<password>.*)@(?:tcp|unix)\((?P<host>[^)]*)\)/.*")
 _PAIRS_WITH_SEMICOLONS: Final = re.compile(r"""(?:^|[;:])\s*([A-Za-z_ ]+)=\s*("[^"]*"|'[^']*'|[^;]*)""")
 _HOST_WITH_PORT: Final = re.compile(r"(\[.*\]|[^:]*):(\d+)")
 _MAX_SETTING_LENGTH: Final = 2_000
-"""A longer value is no connection string. This bounds the time that the patterns take."""
+"""The length above which a setting is not taken for a connection string. This bounds the time of the patterns."""
 
 _Fields = dict[str, str]
 """The parts of a login, under the keys of `_FIELD_NAMES`. `kind` has a URL's scheme, or the prefix of the names."""
@@ -88,7 +88,10 @@ class Passwords:
 
 
 def settings_in_command(command: Sequence[str]) -> dict[str, str]:
-    """Return the options and the assignments of a command, also within a shell script. Other words get numbers."""
+    """Return the options and the assignments of a command, also within a shell script.
+
+    Each word is also listed under its position, since it may be a connection string.
+    """
     words = []
     for previous, argument in itertools.pairwise(["", *command]):
         words += _split_words(argument) if re.fullmatch(r"-[a-z]*c", previous) else [argument]
@@ -162,7 +165,7 @@ def _parse_url(without_scheme: str) -> _Fields:
 
 
 def _default_port(kind: str, protocol: CallProtocol) -> str | None:
-    """Return the port that settings without one stand for, or None if they may be those of a mail server or a queue."""
+    """Return the port of settings that name none, or None if they may be for another server, such as a mail server."""
     words = set(re.split("[_+]", kind))
     for named_protocol, server_words in _SERVER_WORDS.items():
         if words & server_words:

@@ -35,9 +35,9 @@ from raftchaos.scan.databases.connection import (
 from raftchaos.scan.model.rows import UnreadReason
 
 _READ_LOCK_WAIT_MILLISECONDS: Final = 50
-"""Only a change of the schema or LOCK TABLE makes a reading wait, and those rarely end soon."""
+"""How long a reading waits for a lock. Only a change of the schema or LOCK TABLE blocks it, and rarely briefly."""
 _SHARED_LOCK_WAIT_MILLISECONDS: Final = 1_000
-"""A shared lock must also wait for the transactions that have written to the table."""
+"""How long the scan waits to get a shared lock, which must wait for the transactions that have written to the table."""
 _PROBLEMS_BY_SQLSTATE: Final = {
     "55P03": QueryProblem.LOCKED,
     "57014": QueryProblem.TIMED_OUT,
@@ -51,7 +51,7 @@ _REASONS_BY_SQLSTATE: Final = {
 """The errors of a login that say nothing about its password."""
 _TYPES_BY_CATEGORY: Final = {"N": ColumnType.NUMBER, "B": ColumnType.FLAG, "D": ColumnType.TIME, "T": ColumnType.TIME}
 _DRIVER_ERRORS: Final = (InterfaceError, OSError, ValueError, KeyError)
-"""The last two stand for a response that the driver cannot decode."""
+"""The errors of a broken connection. The driver raises `ValueError` or `KeyError` if it cannot decode a response."""
 
 # With row_security off, a table whose rows would be filtered gives an error. The idle timeout keeps a frozen scan from
 # blocking a migration.
@@ -74,7 +74,7 @@ _FREE_CONNECTIONS: Final = """
     FROM pg_stat_activity WHERE datname IS NOT NULL
 """
 _IS_USER_TABLE: Final = "c.oid >= 16384 AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't'"
-"""Lower IDs are reserved for the server's own objects."""
+"""The SQL condition that selects the user's tables. Object IDs below 16384 are reserved for the server's own."""
 _CATALOG_VERSION: Final = f"SELECT count(*), sum(hashtext(c.xmin::text)) FROM pg_class c WHERE {_IS_USER_TABLE}"
 _COLUMNS: Final = f"""
     SELECT n.nspname, c.relname, pg_table_is_visible(c.oid), c.relkind = 'p', row_security_active(c.oid),
@@ -185,7 +185,7 @@ class PostgreSqlConnection(Connection):
         return [_define(table, [_CatalogColumn(*row[width:]) for row in rows]) for table, rows in groups]
 
     def lock(self, tables: Sequence[TableDefinition], seconds: float) -> None:
-        # It is all one message, so the scan cannot freeze between taking the lock and limiting it.
+        # These statements are one message, so the scan cannot freeze between taking the lock and limiting it.
         self.execute(f"""
             BEGIN READ ONLY;
             SET LOCAL idle_in_transaction_session_timeout = {max(1, math.floor(1000 * seconds))};

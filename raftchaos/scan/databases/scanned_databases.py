@@ -31,7 +31,7 @@ class ScannedDatabases:
         *,
         is_enabled: bool = True,
     ) -> None:
-        """Take a function that returns the addresses of a dependency, or None if that gets no faults."""
+        """Take `locate`, which returns the addresses of a dependency, or None if the dependency gets no faults."""
         self._locate = locate
         self._passwords = passwords
         self._on_notice = on_notice
@@ -39,11 +39,11 @@ class ScannedDatabases:
         self._databases: dict[str, Database] = {}
         self._servers: dict[str, DatabaseServer] = {}
         self._unread_reasons: dict[str, UnreadReason] = {}
-        """The dependencies that have no `Database`."""
+        """The reason why each dependency without a `Database` is not read."""
         self._refusing_brokers: set[str] = set()
         self._limits: dict[TableKey, TableLimit] = {}
         self.rows_before_first_write: dict[TableKey, TableSnapshot] = {}
-        """The rows of the SQLite databases, which become known only by a write, as they were just before that."""
+        """The rows of each SQLite database just before the write through which the scan has learned of it."""
 
     def add(self, dependency: str, database: Database) -> None:
         """Include a database in all further snapshots, unless the user has turned reading off."""

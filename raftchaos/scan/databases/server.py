@@ -33,13 +33,13 @@ from raftchaos.scan.model.rows import UnreadReason
 from raftchaos.scan.proxies.tracer import now
 
 _MIN_FREE_CONNECTIONS: Final = 10
-"""This is the default size of many pools, which open most of their connections only under load."""
+"""The free connections that a server needs for the scan to stay. Many pools open ten, but only under load."""
 _MAX_FAILURES: Final = 3
 """The number of readings in a row that may fail. Each may have waited for a timeout."""
 _MAX_MESSAGE_LENGTH: Final = 200
 _DATABASE_COMMAND: Final = re.compile(r"(?i)\s*(?:DROP|CREATE|ALTER)\s+DATABASE\b")
 _LONG_NUMBER: Final = re.compile(r"\d{3,}")
-"""The names of calls have `N` in its place."""
+"""A number in the name of a table, which the names of calls replace with `N`."""
 
 T = TypeVar("T")
 
@@ -65,10 +65,10 @@ class _Session:
     connection: Connection | None = None
     reader: TableReader | None = None
     disconnected_at: float = 0.0
-    """The scan logs in again only after the server has carried out a later call of the service."""
+    """The time of the latest disconnection. The scan logs in again only after a later call of the service succeeds."""
     failure_count: int = 0
     unread_reason: UnreadReason | None = None
-    """Why the scan has given up on it for good."""
+    """The reason why the scan has given up on the database for good, or None."""
 
 
 class _NamedTable(NamedTuple):

@@ -28,7 +28,7 @@ class TableSnapshot:
     limit: TableLimit | None = None
     """Why the table was not read whole."""
     first_key: int | None = None
-    """With `NEWEST_ROWS`, the key at which the rows begin. Snapshots that differ in it cannot be compared."""
+    """With `NEWEST_ROWS`, the lowest key that was read. Snapshots with different first keys cannot be compared."""
 
     @property
     def is_read(self) -> bool:
@@ -41,7 +41,7 @@ Snapshot = Mapping[TableKey, TableSnapshot]
 
 
 class RowVersions(NamedTuple):
-    """A row that differs between two snapshots. It is None in the one that lacks it."""
+    """A row that differs between two snapshots. `before` is None if it is new, and `after` if it is gone."""
 
     key: Hashable
     before: Row | None

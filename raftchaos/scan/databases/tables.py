@@ -25,13 +25,13 @@ from raftchaos.scan.model.rows import MAX_ROWS, NEWEST_ROWS, TableLimit
 _MAX_VALUES: Final = 2_000_000
 """The number of values of one database, about 150 MB, beyond which further tables count as large."""
 _MAX_CHECKSUM_BYTES: Final = 16 * 2**20
-"""The size of its long values from which a table counts as large, if each reading must read them."""
+"""The total size of long values above which a table counts as large, if its checksum must read them each time."""
 _MAX_TABLES: Final = 1_000
-"""A database with a schema for each customer may have many more."""
+"""The number of tables that are read. A database with a schema for each customer may have many more."""
 _TABLES_PER_SUMMARY: Final = 40
-"""The time to plan a UNION grows faster than the number of its parts."""
+"""The number of tables in one summary query. The time to plan a UNION grows faster than the number of its parts."""
 _MAX_LISTED_VERSIONS: Final = 500
-"""If more rows are new, fetching all is as fast as naming them."""
+"""The number of new rows that a query names one by one. With more, fetching all rows is as fast."""
 _SEPARATE_READING_SECONDS: Final = 10.0
 """The time for finding the tables that cause errors. Each locked table may take a second."""
 _LIMITS_BY_PROBLEM: Final = {
@@ -62,7 +62,7 @@ class _Table:
         self.rows_by_version: dict[str, Row] = {}
         self.snapshot = TableSnapshot(definition.columns)
         self.is_due = True
-        """Whether it must be read by itself before it may be read with the others, because it may cause an error."""
+        """Whether the table may cause an error, and so must be read alone before it is read with the others."""
         if definition.has_row_security:
             self.give_up(TableLimit.ROW_SECURITY)
 

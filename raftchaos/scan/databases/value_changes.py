@@ -21,7 +21,7 @@ _ADDRESS_KEY: Final = re.compile(r"\.[^\[]*@[^\[]*")
 _ROW: Final = Cell(CellKind.OTHER)
 _NOTHING: Final = Cell(CellKind.EMPTY)
 _LOSS_STATUSES: Final = (HTTPStatus.NOT_FOUND, HTTPStatus.GONE, HTTPStatus.INTERNAL_SERVER_ERROR)
-"""Many handlers raise an error if they find nothing, and do not answer with 404."""
+"""The statuses that suggest a lost record. Many handlers answer with 500, and not 404, if they find nothing."""
 
 
 def row_changes(changes: RowChanges) -> Iterator[ValueChange]:
@@ -53,7 +53,7 @@ def response_changes(step: str, before: HttpResponse, after: HttpResponse) -> It
 
 
 def _values_by_path(body: str) -> dict[str, list[object]]:
-    """Return the values of a body in a fixed order. Of a page, only the words count, and not its tokens."""
+    """Return the sorted values of a body by JSON path. A body that is not JSON is reduced to its words."""
     sorted_values: defaultdict[str, list[object]] = defaultdict(list)
     for path, values in values_in(body).items():
         public_path = _DATA_KEY.sub(".*", _ADDRESS_KEY.sub(".*", path))

@@ -29,7 +29,7 @@ from raftchaos.scan.model.rows import UnreadReason
 from raftchaos.scan.model.sqlite import COMMIT, EMPTY_TRANSACTION, UNKNOWN_WRITE
 
 _MAX_SILENCE_SECONDS: Final = 1.5
-"""A busy handler asks again after at most a second, so any later request for the lock is another transaction's."""
+"""The longest pause between a transaction's requests for the lock. A busy handler asks again within a second."""
 _MAX_FAILED_READINGS: Final = 3
 _MAX_REMEMBERED: Final = 1_000
 """The number of processes, and of kinds of write, that are remembered."""
@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 
 
 class CallLog(Protocol):
-    """The calls of all SQLite databases that the trace has yet to get."""
+    """The calls of all SQLite databases that have not been added to the trace yet."""
 
     sought_values: Collection[str]
 
@@ -73,13 +73,13 @@ class SqliteDatabase:
         self._reader = SqliteReader(path)
         self._failed_readings = 0
         self._turn = asyncio.Lock()
-        """Keeps the steps in their order, and behind a reading."""
+        """The lock that handles SQLite's steps in their order, and makes them wait while the rows are read."""
         self._locking_threads: dict[int, int] = {}
         """The thread of each process that was last allowed to ask for the write lock."""
         self._writing_process: int | None = None
         self._latest_writes: dict[str, Call] = {}
         self._reactions: dict[Hashable, ReactionToBusy] = {}
-        """By `TransactionFault.transaction`."""
+        """The known reaction of each transaction to "busy", by `TransactionFault.transaction`."""
 
     @property
     def has_transactions(self) -> bool:
@@ -189,7 +189,7 @@ class SqliteDatabase:
         return None
 
     def _note_reaction(self, hold: TransactionFault, reaction: ReactionToBusy) -> None:
-        """Remember how the transaction of a hold reacts to "busy". Having seen it wait outweighs all else."""
+        """Remember how the transaction of a hold reacts to "busy". A known `WAITS` is never replaced."""
         if self._reactions.get(hold.transaction) is not ReactionToBusy.WAITS:
             self._reactions[hold.transaction] = reaction
 
@@ -204,7 +204,7 @@ class SqliteDatabase:
         return failure
 
     def _is_target(self, fault: TransactionFault, process: int) -> bool:
-        """Return whether the current transaction of a process is that of a hold."""
+        """Return whether the current transaction of a process is the one that a hold has chosen."""
         if not fault.is_hold or fault.target is None or fault.has_ended:
             return False
         return fault.target.thread == self._locking_threads.get(process)
@@ -217,7 +217,7 @@ class SqliteDatabase:
             return errno.ENOSPC
         if fault.refuses_lock:
             fault.refusals += 1
-            if fault.refusals > 1 and not fault.calls:  # Only now is it known to wait.
+            if fault.refusals > 1 and not fault.calls:  # A second request shows that it waits.
                 self._report_hold(fault, event)
             return errno.EAGAIN
         if not fault.calls:
@@ -228,7 +228,7 @@ class SqliteDatabase:
         return None
 
     def _note_unanswered(self, event: SqliteEvent) -> None:
-        """Withdraw the faults of a step that has not waited for them. A reading may also mix two transactions."""
+        """Withdraw the faults of a step that went on without the scan's answer, and mark the trace as incomplete."""
         self._calls.note_lost_call()
         for fault in self.faults:
             if fault.target is not None and fault.target.id == event.id:
@@ -240,7 +240,7 @@ class SqliteDatabase:
         return replace(write, proxy=self.name, started_at=event.at, ended_at=event.at)
 
     def _report_hold(self, hold: TransactionFault, event: SqliteEvent) -> None:
-        """Add the write that a held transaction usually makes. Its end shows what it has really done."""
+        """Add the usual write of a held transaction as a pending call. Its real writes replace that when it ends."""
         writes = hold.selector.writes
         held = replace(
             self._usual_write(hold.call_name if hold.call_name in writes else writes[0], event),
@@ -310,7 +310,7 @@ class SqliteDatabase:
         return replace(blank_call(COMMIT, CallKind.COMMIT), proxy=self.name, started_at=event.at, ended_at=event.at)
 
     def _end_failures(self, event: SqliteEvent) -> bool:
-        """Return whether the transaction that ends has met a full disk."""
+        """Mark the failure of the ending transaction as ended, and return whether there was one."""
         for fault in self.faults:
             if not fault.is_hold and fault.target and fault.target.process == event.process and not fault.has_ended:
                 fault.has_ended = True

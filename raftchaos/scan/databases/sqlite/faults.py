@@ -21,15 +21,15 @@ class Method(Enum):
     """The way in which a fault acts on its transaction."""
 
     DISK_FULL = auto()
-    """Its first write fails."""
+    """The first write of the transaction fails."""
     BUSY = auto()
-    """It is refused the write lock, and waits in SQLite's busy handler. There it has no lock and no mutex."""
+    """The transaction is refused the write lock, and waits in SQLite's busy handler without any lock or mutex."""
     BUSY_ONCE = auto()
-    """It is refused the write lock only once, to learn whether it waits. That holds nothing, so no rival is sent."""
+    """The transaction is refused the write lock once, to learn whether it waits. No competing request is sent."""
     KEEP_LOCK = auto()
-    """It is suspended at its first write, so that another request really finds the database locked."""
+    """The transaction is suspended at its first write, so that another request really finds the database locked."""
     DELAY_LOCK = auto()
-    """It is suspended when it asks for the lock, so that another request really gets there first.
+    """The transaction is suspended when it asks for the lock, so that another request really gets there first.
 
     It keeps a mutex of SQLite meanwhile, which stops the other threads of its process.
     """
@@ -41,7 +41,7 @@ class ReactionToBusy(Enum):
     WAITS = auto()
     GIVES_UP = auto()
     UNCLEAR = auto()
-    """Another transaction has ended its hold: that of a background job, or one that records the request's error."""
+    """The hold was ended by another transaction: a background job's, or one that records the request's error."""
 
 
 class TransactionFault:
@@ -53,16 +53,19 @@ class TransactionFault:
         self.is_hold = fault.type == HOLD_FAULT
         self.call_name: str = fault.parameters["call"]["name"]
         self.method: Method | None = None
-        """It is None until the fault has chosen a transaction."""
+        """The way in which the fault acts, or None until it has chosen a transaction."""
         self.target: SqliteEvent | None = None
-        """The latest step of that transaction."""
+        """The latest step of the chosen transaction, or None until one is chosen."""
         self.refusals = 0
         self.usual_commits = 0
-        """The number of transactions with any of its usual writes that have ended since the fault has chosen one."""
+        """The number of transactions that have made any of the selector's writes since the fault chose its target."""
         self.has_ended = False
-        """Whether that transaction has ended."""
+        """Whether the chosen transaction has ended."""
         self.calls: list[Call] = []
-        """The calls that stand for it in the trace. There are none unless the fault has taken effect."""
+        """The calls that stand for the chosen transaction in the trace.
+
+        There are none unless the fault has taken effect.
+        """
         self.reverted = asyncio.Event()
         self._awaited = list(selector.earlier)
 
@@ -91,7 +94,8 @@ class TransactionFault:
     def choose_hold(self, reaction: ReactionToBusy | None) -> Method:
         """Return how to hold a transaction, depending on whether it waits for a lock.
 
-        One that does not would fail because of the injected "busy" alone, although it may never have a rival.
+        A transaction that does not wait would fail because of the injected "busy" alone, although it may never have a
+        rival.
         """
         if reaction is ReactionToBusy.UNCLEAR:
             return Method.BUSY_ONCE

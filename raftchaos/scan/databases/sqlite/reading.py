@@ -21,15 +21,15 @@ from raftchaos.scan.databases.snapshots import Row, TableSnapshot
 from raftchaos.scan.model.rows import MAX_ROWS, NEWEST_ROWS, TableLimit
 
 _MAX_READING_SECONDS: Final = 3.0
-"""The service's next transaction waits for a reading, and stops waiting after `limits.MAX_SQLITE_WAIT`."""
+"""The timeout of a reading. The service's next transaction waits for it, but at most `limits.MAX_SQLITE_WAIT`."""
 _BUSY_SECONDS: Final = 1.0
 _STEPS_PER_TIME_CHECK: Final = 20_000
 _HEADER_BYTES: Final = 100
-"""The headers of a database and of its WAL index both count the commits."""
+"""The size of a database's header. Like the header of the WAL index, it has a counter of commits."""
 _WAL_HEADER_BYTES: Final = 48
 _JOURNAL_MAGIC_BYTES: Final = 8
 _SHADOW_SUFFIXES: Final = "content|config|data|docsize|idx|node|parent|rowid|segdir|segments|stat"
-"""Full-text and spatial indexes keep their internal state in tables with these suffixes."""
+"""The suffixes of the tables in which full-text and spatial indexes keep their internal state."""
 _COLUMN_TYPES: Final = (
     (re.compile(r"BOOL"), ColumnType.FLAG),
     (re.compile(r"DATE|TIME"), ColumnType.TIME),
@@ -78,7 +78,7 @@ class SqliteReader:
 
         Raises:
             sqlite3.Error: The file is encrypted, stays locked, or takes too long to read.
-            OSError: It has been deleted, or this user may not read it.
+            OSError: The file has been deleted, or this user may not read it.
         """
         version = self._current_version()
         if version != self._version:
@@ -148,7 +148,7 @@ class SqliteReader:
         except sqlite3.OperationalError as error:
             if error.sqlite_errorname == "SQLITE_INTERRUPT":
                 raise
-            return TableSnapshot(table.columns, limit=TableLimit.UNREADABLE)  # It may need a collation of the service.
+            return TableSnapshot(table.columns, limit=TableLimit.UNREADABLE)  # It may need a custom collation.
         if len(rows) > MAX_ROWS:
             return TableSnapshot(table.columns, limit=TableLimit.TOO_LARGE)
         return TableSnapshot(table.columns, rows, TableLimit.NEWEST_ROWS, self._first_rowids[table.name])

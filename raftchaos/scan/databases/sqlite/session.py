@@ -25,13 +25,16 @@ if TYPE_CHECKING:
     from raftchaos.scan.databases.sqlite.database import SqliteDatabase
 
 _MAX_DATABASES: Final = 16
-"""The rows of each are kept in memory. Further ones get no faults, and are reported as untested."""
+"""The number of SQLite files whose rows are kept in memory.
+
+Further ones get no faults, and are reported as untested.
+"""
 _MAX_UNDELIVERED_CALLS: Final = 50_000
 _MAX_REMEMBERED_IDS: Final = 100_000
 _FIRST_CONNECTION: Final = 2**40
-"""Each transaction counts as a connection, whose number no proxy reaches."""
+"""The first connection number for SQLite, above any that a proxy uses. Each transaction counts as a connection."""
 _COVERAGE_TABLE: Final = "coverage_schema"
-"""coverage.py keeps its measurements in SQLite, and writes them from within the service."""
+"""The table that marks a database of coverage.py, which writes from within the service. Such a file is ignored."""
 
 
 def can_read_sqlite() -> bool:
@@ -40,7 +43,7 @@ def can_read_sqlite() -> bool:
 
 
 class _CallLog:
-    """The calls that the trace has yet to get. Their IDs are provisional, since those of the proxies come between."""
+    """The `CallLog` of all SQLite databases. Its IDs are provisional until `CallIds` merges in the proxies' calls."""
 
     def __init__(self) -> None:
         self.sought_values: Collection[str] = ()
@@ -91,11 +94,14 @@ class SqliteDatabases:
         self.has_lease: Callable[[], bool] = lambda: False
         self.calls = _CallLog()
         self.current: dict[str, SqliteDatabase] = {}
-        """The databases whose transactions are in the trace, by their names. Of namesakes, the latest in use."""
+        """The databases whose transactions are in the trace, by name.
+
+        If files share a name, the latest in use counts.
+        """
         self._name_of = name_of
         self._on_database = on_database
         self._databases: dict[str, SqliteDatabase] = {}
-        """By their paths, the oldest first."""
+        """The followed databases by their paths, the oldest first."""
         self._ignored_paths: set[str] = set()
 
     @property
@@ -140,7 +146,7 @@ class SqliteDatabases:
 
 
 class CallIds:
-    """Gives the calls of the proxies and those of SQLite one order of IDs. Without the latter, no ID changes."""
+    """Numbers the calls of the proxies and of SQLite in one sequence. Without SQLite calls, no ID changes."""
 
     def __init__(self) -> None:
         self._next_proxy_id = 0

@@ -30,7 +30,7 @@ from raftchaos.scan.databases.snapshots import RowVersions, TableSnapshot, diffe
 from raftchaos.scan.databases.sqlite.reading import Tables
 
 _HASH_KEY: Final = secrets.token_bytes()
-"""It is never stored, so a guess cannot be tested against a digest."""
+"""The key of the digests. It is never stored, so nobody can test a guessed value against a digest."""
 _HASH_BYTES: Final = 8
 _MAX_UPDATED_ROWS: Final = 10
 """The number of updated rows whose values a write lists."""
@@ -53,7 +53,7 @@ def blank_call(name: str, kind: CallKind) -> Call:
 
 
 def writes_between(before: Tables, after: Tables, sought_values: Collection[str] = ()) -> list[Call]:
-    """Return the writes that lead from one reading to the next, as blank calls. Their real order is unknown."""
+    """Return the writes between two readings, as blank calls. Their real order is unknown."""
     rows_by_write: defaultdict[tuple[WriteOperation, str], list[RowVersions]] = defaultdict(list)
     for name, table in after.items():
         old_table = before.get(name)
