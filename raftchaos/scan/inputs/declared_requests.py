@@ -57,7 +57,7 @@ _DELIVERY_ID_NAME: Final = re.compile(
     r".*idempoten.*|(.*-)?((webhook|svix|event|delivery|transmission)-(uu)?id|delivery)|repeatability-request-id",
     re.IGNORECASE,
 )
-"""The headers that are the same in each delivery, such as `Idempotency-Key`, `Webhook-Id` and `X-GitHub-Delivery`."""
+"""The headers that a redelivery repeats, such as `Idempotency-Key`, `Webhook-Id` and `X-GitHub-Delivery`."""
 _EVENT_ID_FIELD: Final = re.compile(r"((event|webhook|delivery|message|notification|update)_?)?id", re.IGNORECASE)
 
 Headers = Mapping[str, str | SecretReference]
@@ -68,7 +68,7 @@ class StepRole(NamedTuple):
 
     name: str
     is_scanned: bool
-    """Whether it gets faults. Otherwise it only provides or removes a record."""
+    """Whether the step gets faults. Otherwise it only provides or removes a record."""
     needed_positions: frozenset[int]
 
 
@@ -84,7 +84,7 @@ class DeclaredRequest(NamedTuple):
     roles: tuple[StepRole, ...] = ()
     """The role of each step, if the request comes from an OpenAPI document."""
     generate: Callable[[], Mapping[str, str | int | float]] = dict
-    """Returns new values for its further placeholders, besides `${unique}` and `${uuid}`."""
+    """A function that returns new values for the placeholders other than `${unique}` and `${uuid}`."""
 
     @property
     def scanned_names(self) -> list[str]:
@@ -125,7 +125,7 @@ def has_delivery_id(request: SequenceRequest) -> bool:
 
 
 def body_fields(request: SequenceRequest) -> object:
-    """Return the body of a request as a JSON document or, if it is none, as the fields of a form."""
+    """Return the body of a request as a JSON document or, failing that, as the fields of a form."""
     return parse_json_body(request.body) or dict(parse_qsl(str(request.body)))
 
 
@@ -279,7 +279,7 @@ def _call_suffix(request: DeclaredRequest) -> str:
 
 
 def _distinction(step: SequenceRequest, namesakes: list[SequenceRequest]) -> str:
-    """Return the query fields that not all of the namesakes have, as a suffix for a name."""
+    """Return a suffix with the query fields that tell a request from others with the same name."""
     fields = [field for field in public_query(step) if any(field not in public_query(other) for other in namesakes)]
     return "?" + "&".join(fields) if fields else ""
 

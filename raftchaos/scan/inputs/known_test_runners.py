@@ -27,9 +27,9 @@ _TEST_SUBCOMMANDS: Final = frozenset(
 )
 """The programs that run tests if their first operand is `test`."""
 _SCRIPT_RUNNERS: Final = frozenset({"npm", "yarn", "pnpm", "bun", "composer"})
-"""Those of them for which `run test` means the same."""
+"""The programs for which `run test` means the same as `test`."""
 _TEST_SUBCOMMAND: Final = re.compile(r"test(:(all|api|ci|cov|coverage|e2e|integration|system|unit|watch))*")
-"""A script with another suffix may do anything, as `test:seed` and `test:server` do."""
+"""The subcommands that run tests. A script with another suffix, such as `test:seed`, may do anything."""
 _BUILD_TOOLS: Final = frozenset({"mvn", "mvnw", "gradle", "gradlew", "make", "rake"})
 """The programs that take several tasks."""
 _SKIPS_TESTS: Final = re.compile(r"-D(skipTests|maven\.test\.skip)(=true)?")

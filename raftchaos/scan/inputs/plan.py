@@ -42,7 +42,7 @@ class ApplicationFile:
     spec: ApplicationSpec
     file: Path
     is_default: bool = False
-    """Whether it was merely found in the project. The command may then be a batch job that is unrelated to it."""
+    """Whether the file was merely found in the project. The command may then be an unrelated batch job."""
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,7 @@ class ScanPlan:
     """The Compose service that takes the place of a command."""
     has_stop_signal: bool = False
     has_stop_grace_period: bool = False
-    """Whether the user has chosen these settings. Otherwise a Compose service keeps its own."""
+    """Whether the user has chosen the stop signal and the grace period. Otherwise a Compose service keeps its own."""
     hosts: tuple[str, ...] = ()
     """The destinations on other machines that may get faults."""
     allowed_traffic: tuple[str, ...] = ()
@@ -228,10 +228,10 @@ class OperationsTried:
     flow_count: int
     scanned_count: int
     total_count: int
-    """It includes the operations that were not tried."""
+    """The number of operations, including those that were not tried."""
     skipped: Sequence[SkippedRequest]
     failing: Sequence[ScannedRequest]
-    """Those of the skipped operations that the service has refused."""
+    """The skipped operations that the service has refused."""
     login_advice: str | None
 
 
@@ -264,7 +264,7 @@ class RowsNotice:
 
     dependency: str
     login: DatabaseLogin | None = None
-    """It is None for SQLite."""
+    """The user and the database of the login, or None for SQLite."""
     unread_reason: UnreadReason | None = None
     server_message: str | None = None
 

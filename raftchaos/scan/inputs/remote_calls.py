@@ -21,11 +21,11 @@ _JSON_RPC_1_FIELDS: Final = frozenset({"id", "method", "params", "version"})
 _DOCUMENT_ID_FIELDS: Final = ("documentId", "doc_id", "queryId")
 _GRAPHQL_FIELDS: Final = frozenset({"query", "operationName", "variables", "extensions", "id", *_DOCUMENT_ID_FIELDS})
 _DOCUMENT_ID_LENGTH: Final = 8
-"""The end of a persisted query's hash is enough to tell it from the others."""
+"""The number of characters from the end of a persisted query's hash that its name has. They tell it from the others."""
 _MULTIPART_OPERATIONS: Final = re.compile(r'; name="operations"\r\n(?:[^\r\n]+\r\n)*\r\n(.*?)\r\n--', re.DOTALL)
 """The part of an upload that has the request (GraphQL multipart request specification)."""
 _GRAPHQL_TOKEN: Final = re.compile(r'"""(?:\\"""|.)*?(?:"""|$)|"(?:\\.|[^"\\])*"?|#[^\r\n]*|(\w+|[^\s,])', re.DOTALL)
-"""Strings and comments are not in the group."""
+"""A token of a GraphQL document. Strings and comments match too, but leave the group empty."""
 _OPERATION_TYPES: Final = ("query", "mutation", "subscription")
 _MAX_NAMED_CALLS: Final = 3
 
@@ -55,7 +55,7 @@ def remote_call(request: SequenceRequest) -> RemoteCall | None:
 def _messages(request: SequenceRequest) -> list[Mapping[str, Any]]:
     """Return the fields of each call that a request may contain."""
     query = dict(parse_qsl(request.path.partition("?")[2]))
-    body = PLACEHOLDER.sub("0", request.body or "")  # One that stands for a number has no quotes.
+    body = PLACEHOLDER.sub("0", request.body or "")  # A placeholder for a number has no quotes.
     if upload := _MULTIPART_OPERATIONS.search(body):
         body = upload[1]
     document = parse_json_body(body)

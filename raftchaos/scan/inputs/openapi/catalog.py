@@ -57,7 +57,7 @@ def is_same_noun(first: Words, second: Words) -> bool:
 
 
 def _distance(route: str, near: str) -> tuple[int, int]:
-    """Return a key by which the routes that begin like another one come first, and then the short ones."""
+    """Return a sort key that prefers the routes which share most leading segments with `near`, and then short ones."""
     shared_segments = itertools.takewhile(bool, map(str.__eq__, route.split("/"), near.split("/")))
     return -len(list(shared_segments)), len(route)
 
@@ -121,7 +121,7 @@ class Catalog:
         return _with_noun(self.creators, noun, near)
 
     def lists_named(self, noun: Words, near: str) -> list[Operation]:
-        """Return the operations without variables that list some kind of record, in the same order."""
+        """Return the operations without variables that list some kind of record, ordered as in `creators_named`."""
         return _with_noun((reader for reader in self.readers.values() if not reader.variables), noun, near)
 
     def is_only_source(self, creator: Operation, variable: PathVariable) -> bool:

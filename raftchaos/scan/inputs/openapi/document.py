@@ -63,11 +63,11 @@ class PathVariable(NamedTuple):
     path: str
     """The path up to and including the variable, such as `/teams/{team}/members/{id}`."""
     route: str
-    """The route up to there. All variables with the same route name the same kind of record."""
+    """The route of `path`, as `route_of` returns it. All variables with the same route name the same kind of record."""
 
     @property
     def collection(self) -> str:
-        """The route that precedes it, such as `/teams/{}/members`."""
+        """The route that precedes the variable, such as `/teams/{}/members`."""
         return self.route.removesuffix("{}").rstrip("/")
 
 
@@ -116,7 +116,10 @@ class Operation:
 
     @property
     def labels(self) -> list[str]:
-        """The ID, the summary, and the verb of the description, whose rest often mentions other operations."""
+        """The operation's ID, its summary, and the first word of its description.
+
+        The rest may name other operations.
+        """
         operation_id, summary, description = (
             text[:_MAX_LABEL_LENGTH] if isinstance(text, str) else ""
             for text in map(self.definition.get, ("operationId", "summary", "description"))
@@ -295,7 +298,7 @@ class Document:
             schemas.append(schema := self.resolve(pending.pop()))
             index = branch if len(schemas) == 1 else 0
             pending += [*as_list(schema.get("allOf")), *branches_of(schema)[index : index + 1]]
-        schemas.reverse()  # The outer schema has the last word.
+        schemas.reverse()  # The outer schema takes precedence.
         return {
             **{key: value for schema in schemas for key, value in schema.items()},
             "properties": {

@@ -53,7 +53,7 @@ _SCHEMA_TYPES: Final = {dict: "object", list: "array", str: "string", int: "inte
 _ABSENT: Final = object()
 
 Pointer = tuple[str, ...]
-"""The location of a field, such as `query` or `body`, followed by the names that lead to it."""
+"""The location of a field, such as `query` or `body`, followed by the names on the path to it."""
 
 
 class Purpose(Enum):
@@ -62,7 +62,7 @@ class Purpose(Enum):
     READ = auto()
     CREATE = auto()
     CHANGE = auto()
-    """It changes one text of a record, and keeps its name, from which the record's address may be derived."""
+    """The request changes one text of a record. It keeps the name, from which the record's address may be derived."""
     ACT = auto()
 
 
@@ -70,11 +70,11 @@ class Extent(Enum):
     """The optional fields of a body that a draft starts with, the largest extent first."""
 
     FULL = auto()
-    """Those of the examples, and the record's arrays, flags and enumerations."""
+    """The fields of the examples, and the record's arrays, flags and enumerations."""
     EXAMPLE = auto()
-    """Those for which the document has an example, at any depth."""
+    """The fields for which the document has an example, at any depth."""
     MINIMAL = auto()
-    """Those that a service often demands although its document does not, such as a name."""
+    """The fields that a service often demands although its document does not, such as a name."""
 
 
 class _Presence(Enum):
@@ -102,7 +102,7 @@ class Reference:
     rank: int = 0
     """The index among the values of that record that might be meant, such as its ID and its name."""
     is_current_value: bool = False
-    """Whether the same field of the record that the request changes is meant."""
+    """Whether the value is the current one of the same field, in the record that the request changes."""
 
 
 class FixedField(NamedTuple):
@@ -119,9 +119,9 @@ class Choices:
 
     extent: Extent = Extent.MINIMAL
     is_second_edit: bool = False
-    """Whether it changes other fields than the first edit of its record, so that a race of both can lose an update."""
+    """Whether the draft changes other fields than the record's first edit, so that their race can lose an update."""
     current_values: Json = field(default_factory=dict)
-    """The fields of the record that it changes. An edit prefers other values."""
+    """The fields of the record that the draft changes. An edit prefers other values."""
     indexes: Mapping[Pointer, int] = field(default_factory=dict)
     """The index of each field's alternative, unless that is 0."""
     has_optional_fields: bool = False
@@ -132,13 +132,13 @@ class Choices:
     has_empty_body: bool = False
     """Whether a request without a body has an empty object, since the service demands JSON in any case."""
     complaints: Mapping[Pointer, str] = field(default_factory=dict)
-    """What the service has said about a field, if that suggests values. These are its first alternatives."""
+    """The service's message about each field, if it suggests values. Those become the field's first alternatives."""
     added: frozenset[Pointer] = frozenset()
     """The fields that the service demands, although the document does not have them."""
     removed: frozenset[Pointer] = frozenset()
     """The fields that the service forbids."""
     lookups: frozenset[Pointer] = frozenset()
-    """The fields by whose values the service may have looked for a record, since it has found none."""
+    """The fields that may have been used to look up a record, since the service has reported a missing one."""
     limited: frozenset[Pointer] = frozenset()
     """The numbers for which the service has stated an upper limit."""
 
@@ -234,7 +234,7 @@ def map_leaves(data: Any, function: Callable[[Any], Any]) -> Any:
 
 
 def build_draft(document: Document, operation: Operation, purpose: Purpose, suffix: str, choices: Choices) -> Draft:
-    """Return a draft. `suffix` is that of `scalar_values`. Raises `UnusableDefinitionError`."""
+    """Return a draft. `suffix` is passed to `values.scalar_values`. Raises `UnusableDefinitionError`."""
     try:
         return _DraftBuilder(document, operation, purpose, suffix, choices).build()
     except RecursionError:
@@ -356,7 +356,7 @@ class _DraftBuilder:
             alternatives = self._scalars(pointer, name or pointer[-1], schema, examples, presence)
             count = len(alternatives)
         is_required = presence is _Presence.REQUIRED
-        if is_required and count == 0:  # It has only values that the safeguards rule out.
+        if is_required and count == 0:  # The safeguards rule out all values of the field.
             raise UnusableDefinitionError
         self._counts[pointer] = count + (not is_required or type_of(schema) == "array")
         if index >= count:
@@ -382,13 +382,13 @@ class _DraftBuilder:
         return self._chosen(pointer, name or pointer[-1], schema, plain_values[0])
 
     def _chosen(self, pointer: Pointer, name: str, schema: Json, value: Any) -> Any:
-        """Return the chosen value of a scalar, and note it if it is fixed."""
+        """Return the chosen value of a scalar, and record it as a `FixedField` if it is not unique to the run."""
         if type(value) in (str, int, float, Generated) and not values.is_unique(value):
             self._fixed_fields[pointer] = FixedField(name, schema, value)
         return value
 
     def _schema_of(self, node: object, examples: list[Any], branch: int = 0) -> Json:
-        """Return a flattened schema. If it has no type, that of an example counts."""
+        """Return a flattened schema. If it has no type, it gets the type of its first example."""
         schema = self._document.flatten(node, branch)
         example = next(iter([*examples, *stated_values(self._document, schema)]), None)
         return schema if type_of(schema) else {**schema, "type": _SCHEMA_TYPES.get(type(example))}
@@ -536,7 +536,7 @@ class _DraftBuilder:
             alternatives = [*current, *references, *absence, *(stated if is_lookup else ())]
             alternatives.append(values.unused_identifier(schema))
         elif self._is_content(pointer) and stated:
-            # The caller rejects a value that may identify a record, but cannot tell that of an address.
+            # The caller rejects a value that may identify a record, but cannot recognize a real address.
             has_format = isinstance(stated[0], str) and values.has_format(name, schema)
             verbatim = [] if has_format or safeguards.may_name_person_or_role(name, stated[0]) else stated[:1]
             alternatives = [*verbatim, *own_values[:2], *references[:1], *absence]
@@ -617,7 +617,7 @@ class _DraftBuilder:
         return [*unique, *own_values]
 
     def _copy(self, value: Any) -> Any:
-        """Return a stated scalar as JSON data. One that could name a secret, a captured value or a host is absent."""
+        """Return an example or a default as JSON data, or `_ABSENT` if it could name a secret, a capture or a host."""
         if isinstance(value, datetime.date):  # YAML reads an unquoted date as such.
             return value.isoformat()
         if isinstance(value, int | float):
@@ -670,5 +670,5 @@ def _changeable_fields(schemas: Mapping[str, Json], example: Json) -> list[str]:
 
 
 def _without_chance(value: Any) -> Any:
-    """Return one sample in the place of a generated value that is not unique."""
+    """Replace a generated value that is not unique with one fixed sample. Return any other value as it is."""
     return value.generate() if isinstance(value, Generated) and not value.is_unique else value

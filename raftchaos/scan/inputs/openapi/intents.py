@@ -145,7 +145,7 @@ def follows_deletion(operation: Operation) -> bool:
 def is_destructive(operation: Operation, request: SequenceRequest | None = None) -> bool:
     """Return whether the documentation of an operation, or a value chosen for its request, appears destructive.
 
-    So does a GET that appears to change anything.
+    A GET that appears to change anything counts as destructive too.
     """
     if names_destructive_action(operation.method, operation.route, *operation.labels):
         return True

@@ -22,14 +22,14 @@ _PLURAL_ENDINGS: Final = (
 )
 """The endings of English plurals, each with that of the singular."""
 _CACHED_WORDS: Final = 16_384
-"""A large document compares its few thousand names with each other again and again."""
+"""The size of the caches below. The few thousand names of a large document are compared again and again."""
 
 Words = tuple[str, ...]
 
 
 @functools.lru_cache(maxsize=_CACHED_WORDS)
 def words_of(name: str) -> Words:
-    """Return the words of a name in lower case. The variables of a path have none."""
+    """Return the words of a name in lower case. The variables of a path are left out."""
     return tuple(word.lower() for word in _WORD.findall(PATH_VARIABLE.sub("/", name)))
 
 

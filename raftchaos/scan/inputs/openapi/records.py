@@ -31,7 +31,7 @@ LOCATION: Final = Capture(header="Location", regex=r"([^/?#]+)/?(?:[?#].*)?$")
 _ENVELOPES: Final = ("data", "items", "results", "result", "content", "records", "value", "attributes", "docs", "rows")
 _MAX_ENVELOPE_DEPTH: Final = 3
 _PATH_SEGMENT: Final = re.compile(r"\w[\w.@:~ +=-]{0,199}")
-"""A value that cannot lead to another path, as `..` or a slash could."""
+"""A value that cannot turn a path into another one, as `..` or a slash could."""
 _JSON_PATH_KEY: Final = re.compile(r'\[("(?:[^"\\]|\\.)*"|[0-9]+)]')
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.IGNORECASE)
 _RANDOM_TEXT: Final = re.compile(r"(?=.*[a-z])(?=.*[0-9])[\w-]{12,}|[0-9]{16,}", re.IGNORECASE)
@@ -51,11 +51,11 @@ class Link(NamedTuple):
     producer: Operation
     variable: PathVariable
     keys: list[str]
-    """The keys that lead to the value in the body."""
+    """The keys on the path to the value in the body."""
 
     @property
     def json_path(self) -> str:
-        """The same as a JSONPath."""
+        """The `keys` as a JSONPath."""
         return "$" + "".join(f"[{key if key.isdecimal() else json.dumps(key)}]" for key in self.keys)
 
 
@@ -219,7 +219,7 @@ def fits_schema(value: object, schema: Json) -> bool:
 
 
 def is_path_segment(value: object) -> bool:
-    """Return whether a value can stand for a variable without leading to another path."""
+    """Return whether a value can stand for a variable without changing the rest of the path."""
     return _PATH_SEGMENT.fullmatch(str(value)) is not None
 
 

@@ -37,7 +37,7 @@ _CONFLICT_OPTIONS: Final = ("existing", "conflict", "merge")
 """The words of the fields that say what becomes of other records, as `update_existing` does."""
 _SIDE_EFFECT_FLAGS: Final = ("skip", "ignore", "notify", "send", "invite", "owner", "verified", "can")
 _EXCLUSIVE_FLAGS: Final = ("default", "primary", "main", "current", "preferred")
-"""A service may take such a flag away from the existing record that has it."""
+"""The flags that only one record may have. A service may take such a flag away from an existing record."""
 _DEAD_ENDS: Final = (
     *("archived", "locked", "closed", "hidden", "disabled", "inactive", "deleted", "cancelled", "canceled"),
     *("suspended", "blocked", "draft", "dry"),
@@ -50,7 +50,7 @@ _BARE_ADDRESS: Final = re.compile(
     | (\d{1,3}(\.\d{1,3}){3} | (?P<host>([\w-]+\.)+(com|org|net|io|dev|cloud|internal|local))) (:\d+)?""",
     re.IGNORECASE | re.VERBOSE,
 )
-"""A phone number, an IP address, or a host name. Only common endings tell the latter from the name of a file."""
+"""A phone number, an IP address, or a host name. A host needs a common ending, to tell it from the name of a file."""
 _HOST: Final = re.compile(r"(?P<prefix>://(?:[^/@\s]*@)?|(?<=\w)@(?=[\w-]+\.))(?P<host>[\w.-]*\w|\[[\w:.]+])(:\d+)?")
 """The host and the port of a URL, or the domain of an email address."""
 _RESERVED_HOST: Final = re.compile(r"(.+\.)?example\.(com|org|net)", re.IGNORECASE)

@@ -90,7 +90,7 @@ class Scheme(NamedTuple):
 
     kind: SchemeKind
     placements: tuple[Placement, ...]
-    """The candidates, the most likely first."""
+    """The places where the service may expect the token, the most likely first."""
     token_url: str = ""
     scopes: tuple[str, ...] = ()
 
@@ -224,7 +224,7 @@ def _token_urls(document: Document, origin: str, url: str) -> list[str]:
         url_origin, path = split_origin(url)
         is_service = any(split_origin(server)[0] == url_origin for server in filter(is_url, document.server_urls))
         return [origin + path if is_service else url]
-    # It is relative to the server's URL, but many documents mean the root.
+    # The URL is relative to the server's URL, but many documents mean the root.
     bases = (f"{origin}{document.base_path}/", f"{origin}/")
     return list(dict.fromkeys(urljoin(base, path) for path in (url, url.lstrip("/")) for base in bases)) if url else []
 
@@ -291,7 +291,7 @@ class IssuedToken(NamedTuple):
 
     value: str
     json_path: str | None
-    """Its place in the body, or None if it is a cookie."""
+    """The place of the token in the body, or None if it is in a cookie or a header."""
     lifetime_seconds: float | None
 
 

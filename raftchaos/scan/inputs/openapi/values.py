@@ -72,7 +72,7 @@ _QUANTITY_WORDS: Final = frozenset(
         *("longitude", "days", "hours", "minutes", "seconds", "pages", "copies", "seats", "guests", "retries"),
     ]
 )
-"""The words of the numbers that may be small. Any other number may be the ID of a record, whatever its name."""
+"""The words in the names of quantities, which may get small values. Any other number may be the ID of a record."""
 _WORDS_OF_TRUE_FLAGS: Final = frozenset(
     ["active", "enabled", "accept", "agree", "consent", "terms", "confirm", "visible", "published", "available"]
 )
@@ -149,7 +149,7 @@ class Generated:
 
     generate: Callable[[], str | int]
     is_unique: bool = True
-    """Whether it has so many possible values that no existing record has the same."""
+    """Whether there are so many possible values that no existing record has the same one."""
 
 
 @dataclass(frozen=True)
@@ -166,7 +166,7 @@ _FILES: Final = (
     File("sample.gif", "image/gif", "GIF89a\1\0\1\0\0\0\0,\0\0\0\0\1\0\1\0\0\2\2D\1\0;"),  # It has one pixel.
 )
 _PASSWORD: Final = Generated(lambda: "Zq7!" + _random_letters(12))
-"""All fields of a flow share it, so that a password equals its confirmation."""
+"""The password for all fields of a flow, so that a password equals its confirmation."""
 _NEW_PASSWORD: Final = Generated(_PASSWORD.generate)
 
 
@@ -249,7 +249,7 @@ def scalar_values(name: str, schema: Json, stated: list[Any], suffix: str, *, is
     """Return values for a text, a number or a file that has no `listed_values`. Texts may contain placeholders.
 
     Args:
-        schema: Its flattened schema.
+        schema: The field's flattened schema.
         stated: The examples and the default in the document.
         suffix: Letters that tell the unique texts of this request from those of the flow's other requests.
         is_change: Whether the request changes a record. A number then differs from the one at its creation.
