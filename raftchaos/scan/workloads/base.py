@@ -26,7 +26,7 @@ from raftchaos.scan.results.sites import CountedSite, SiteKind
 from raftchaos.scan.source_lines.inspector import Inspector
 
 _TYPICAL_COST: Final = Cost(kind=None, seconds=6.0)
-"""That of a trial which starts or stops a program, or works off a backlog."""
+"""The default cost, which fits a trial that starts or stops a program, or works off a backlog."""
 
 CheckT = TypeVar("CheckT", bound=BaseCheck)
 TrialT = TypeVar("TrialT", bound=AnyTrial)
@@ -40,14 +40,14 @@ class TrialTraits:
     kind: Hashable
     """A value that is equal for trials so similar that one can stand for another, as in a failed reproduction."""
     site_kind: SiteKind = SiteKind.EVENT
-    """The kind of site for whose coverage it counts."""
+    """The kind of site for whose coverage the trial counts."""
     round_number: int | None = None
-    """The round in which it runs, unless the first has chosen it. None if the workload has no rounds."""
+    """The round in which the trial runs unless the first round chooses it, or None if the workload has no rounds."""
     cost: Cost = _TYPICAL_COST
     max_attempts: int = 1
-    """How often it is run if its faults do not take effect."""
+    """How often the trial is run if its faults do not take effect."""
     is_slow: bool = False
-    """Whether it is more than a quick failure of a call."""
+    """Whether the trial is more than a quick failure of a call."""
 
 
 class Candidates(NamedTuple, Generic[TrialT]):
@@ -64,7 +64,7 @@ class Planner(ABC, Generic[CheckT, TrialT]):
     checks: Sequence[CheckT] = ()
     """The checks that plan trials. The engine sets this and the next two before it calls any method."""
     judges: Sequence[CheckT] = ()
-    """Those, and the checks that only judge the trials of others."""
+    """The `checks`, together with the checks that only judge the trials of others."""
     is_replay = False
     precedes_deployment = False
     """Whether the trials of a deployment will follow, which are planned from the results of these."""
@@ -102,7 +102,7 @@ class Planner(ABC, Generic[CheckT, TrialT]):
         return None
 
     def schedule(self, trials: Sequence[TrialT], *, apart: bool = False) -> None:
-        """Take into account that trials are pending. With `apart`, they must no longer share a batch as before."""
+        """Note that trials are pending. With `apart`, they must no longer share a batch as they did before."""
 
     def next_batch(self, pending: Mapping[bytes, TrialT]) -> Sequence[TrialT]:
         """Choose the next trials. By default, each runs alone, in the order of planning."""
@@ -127,11 +127,11 @@ class EvidenceSource(ABC, Generic[HistoryT]):
         """Return the events of a trial, and those of the same work without faults."""
 
     def can_hold(self, history: HistoryT, call: Call | None) -> bool:
-        """Return whether the work can be brought to make a call again. None stands for the call of the trial."""
+        """Return whether a call can be provoked again in order to hold it. None stands for the trial's own call."""
         return False
 
     def can_locate_between_trials(self, history: HistoryT) -> bool:
-        """Return whether `waiting_stacks` is quick for a finding, and unlikely to disturb the next trials."""
+        """Return whether `waiting_stacks` is quick for a finding, and unlikely to affect the next trials."""
         return False
 
     async def waiting_stacks(
@@ -141,7 +141,7 @@ class EvidenceSource(ABC, Generic[HistoryT]):
         return NoLocation.NO_SINGLE_CALL
 
     async def shared_code(self, history: HistoryT, call: Call | None, inspector: Inspector) -> SharedCode:
-        """Compare a call of `waiting_stacks` with others of its request, which are held for that."""
+        """Hold other calls of the same request, and return the code that their stacks share with that of `call`."""
         return SharedCode()
 
 
@@ -157,7 +157,7 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
     planner: Planner[CheckT, TrialT]
     evidence: EvidenceSource[HistoryT]
     listener: BatchListener
-    """Receives the histories and all other events. The engine sets it before it calls any method."""
+    """The receiver of the histories and all other events. The engine sets it before it calls any method."""
     deployment: Workload[Any, Any, Any] | None = None
     """The starts and stops of the same target, if it has any. They continue with what this workload has learned."""
     has_verification = False
@@ -204,7 +204,7 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         raise NotImplementedError
 
     def shows_delay(self, check: CheckT, first: HistoryT, repetition: HistoryT) -> bool:
-        """Return whether the work that the first run has lacked came late in a repetition, which has passed."""
+        """Return whether a repetition has passed only because the work that the first run lacked was done late."""
         return False
 
     def note_finding(self, check: CheckT, history: HistoryT, scope: FindingScope) -> None:

@@ -21,7 +21,7 @@ class BatchJob:
     """A `ScanRequest` that runs a command to its end. The command's log holds the output of the latest run."""
 
     writes = True
-    """Exit code 0 says that the job has stored whatever it had to."""
+    """A job always counts as writing: exit code 0 says that it has stored whatever it had to."""
     kind = RequestKind.BATCH_JOB
     is_webhook = False
     unique_values = ()

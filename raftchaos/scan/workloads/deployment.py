@@ -46,7 +46,7 @@ class _DeploymentPlanner(Planner[DeploymentCheck, DeploymentTrial]):
 
     @cached_property
     def _plans(self) -> dict[Site, DeploymentTrial | Exemption]:
-        """The trial of each site. They follow from the trials of the requests, so this is first used after those."""
+        """The trial of each site. The plans depend on the trials of the requests, so use this only after those."""
         tracer = self._service.tracer
         plans = dict(plan_trials(self._service.knowledge, sorted(tracer.clients.keys() - tracer.sqlite_dependencies)))
         if not self._can_stop:
@@ -62,7 +62,7 @@ class _DeploymentPlanner(Planner[DeploymentCheck, DeploymentTrial]):
         return [why_not_applicable(check, site, self._service.knowledge) or self._plans[site]]
 
     def traits_of(self, trial: DeploymentTrial) -> TrialTraits:
-        """Allow a second attempt, which knows the values that any start changes, or may have more luck in timing."""
+        """Allow a second attempt. By then the values that every start changes are known, and the timing may differ."""
         return TrialTraits(kind=trial.key, max_attempts=2)
 
     def reason_to_skip(self, trial: DeploymentTrial, *, has_similar_finding: bool) -> Exemption | None:

@@ -29,7 +29,8 @@ def with_guess(
 ) -> Judgment:
     """Return a judgment with the guess on which it rests, if there is one.
 
-    That is the case if the opposite guess would remove a weakness, change its severity, or turn a note into one.
+    A judgment rests on a guess if the opposite guess would remove a weakness, change its severity, or turn a note into
+    one.
 
     Args:
         tables: The table and the classification of each write that the trial concerns.

@@ -29,7 +29,7 @@ _OTHER_EVENT: Final = NotApplicable("other_event", "the check tests another part
 
 
 def judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgment:
-    """Return a check's judgment of a request's trial. It sees no weakness in a trial that is only for another check."""
+    """Return a check's judgment of a request's trial, or None, as for most trials that are only for another check."""
     if not check.is_observer or knowledge.is_replay:
         return _judge_request(check, history, knowledge)
     if check.observes is None:
@@ -41,8 +41,9 @@ def judge_request(check: Check, history: History, knowledge: Knowledge) -> Judgm
 def shows_delay(check: Check, first: History, repetition: History, knowledge: Knowledge) -> bool:
     """Return whether a repetition has passed only because it had more time than the first run of its trial.
 
-    It must not pass if the scan stops watching it early. The time of late work varies, so half of the first run's wait
-    is enough. Work that follows a response at once explains a short wait, but not one of several seconds.
+    The repetition is judged again as if the scan had stopped watching early, and must then not pass. The time of late
+    work varies, so half of the first run's wait is enough. Work that follows a response at once explains a short wait,
+    but not one of several seconds.
     """
     waited_seconds = first.watched_until - first.responded_at
     shortened = repetition.without_grace(max(0.0, waited_seconds / 2 - _SCHEDULING_SECONDS))
@@ -83,7 +84,10 @@ def _judge_request(check: Check, history: History, knowledge: Knowledge) -> Judg
 
 
 def _has_damage_for_other_checks(history: History) -> bool:
-    """Return whether a trial has made a restart necessary, unless that is the very thing that a leak's trial tests."""
+    """Return whether a trial has made a restart necessary.
+
+    The exhaustion that a leak's trial aims at does not count.
+    """
     recovery = history.recovery
     is_exhausted = not recovery.is_complete and recovery.exit_code is None and not recovery.damaged_request
     return recovery.needs_restart and not (history.repeated_failures is not None and is_exhausted)

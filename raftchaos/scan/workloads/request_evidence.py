@@ -116,7 +116,7 @@ class RequestEvidence(EvidenceSource[History]):
 
     async def _locator(self, name: str, inspector: Inspector) -> Locator:
         if not self._health.has_stored_damage:
-            with contextlib.suppress(RequestDropped):  # It may still make the calls that precede its refusal.
+            with contextlib.suppress(RequestDropped):  # The request may still make the calls that precede its refusal.
                 await self._health.ensure([name])
         return Locator(self._service, name, inspector)
 

@@ -53,7 +53,7 @@ class RequestLearning:
         self._learner = Learner(service.tracer, service.knowledge, on_event, service.rows)
         self._background_learner = BackgroundLearner(service)
         self._first_requests: NewRequests | None = first_requests
-        """None once their learning has begun."""
+        """The requests to learn first, or None once their learning has begun."""
         self._request_names: list[str] = []
         """The names of all requests that the source has provided, including those that fail."""
         self._latest_names: list[str] = []

@@ -59,7 +59,7 @@ class RequestPlanner(Planner[Check, Trial]):
 
     @property
     def needs_exploration(self) -> bool:
-        """Whether the cold start and the matrix are of use. A replayed finding may have come from any trial."""
+        """Whether the cold start and the matrix of dependencies should be explored. A replay may need any trial."""
         is_wanted = any(check.needs_exploration for check in self.checks)
         return is_wanted or self.precedes_deployment or self.is_replay
 
@@ -127,7 +127,7 @@ class RequestPlanner(Planner[Check, Trial]):
         for profile in knowledge.working_profiles:
             if needs_whole_matrix or self.assignment.owns_request(profile.name):
                 yield from matrix.plan(profile, knowledge)
-            if self.is_replay:  # It asks its check about one call only, which a miss may have to reveal first.
+            if self.is_replay:  # A replay tests one call only, which a cache miss may have to reveal first.
                 misses = forced_misses(profile, has_invariant=knowledge.has_invariant)
                 yield from (miss for miss in misses if miss.only_for == self.checks[0].name)
         for trial in interruptions.relay_outages(knowledge):

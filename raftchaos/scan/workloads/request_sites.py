@@ -76,7 +76,7 @@ class RequestSites:
         self._call_sites: dict[Site, None] = {}
         self._later_sites: dict[Site, JobCall | None] = {}
         self.undecided_trials: set[tuple[str, bytes]] = set()
-        """The checks and the keys of the trials that have decided nothing, and so cannot stand for other calls."""
+        """The pairs of a check's name and a trial's key with no decision. Such a trial cannot stand for other calls."""
 
     def list_all(self, dependencies: Set[str]) -> list[Site]:
         """Return every site that is known so far, and begin a new plan. A dependency without calls is a site too."""
@@ -92,7 +92,7 @@ class RequestSites:
         return list(self._call_sites | self._later_sites)
 
     def has_case(self, check: Check, site: Site) -> bool:
-        """Return whether a check is asked about a site. One whose faults follow a response has sites of its own."""
+        """Return whether a check is asked about a site. A check whose faults follow a response has its own sites."""
         return site in (self._call_sites if check.plan_after_response is None else self._later_sites)
 
     def plan(self, check: Check, site: Site) -> Plan:

@@ -65,10 +65,10 @@ class Service:
     rate_limit: RateLimit = field(default_factory=RateLimit)
     renew_token: Callable[[], Awaitable[object]] | None = None
     source: RequestSource | None = None
-    """Provides the requests that follow `requests`."""
+    """The source of the requests that follow `requests`."""
     rows: RowReader | None = None
     secrets: Callable[[], Sequence[str]] = tuple
-    """Returns the values that no quote of a response may show."""
+    """A function that returns the values that no quote of a response may show."""
 
 
 class RequestWorkload(Workload[Check, Trial, History]):

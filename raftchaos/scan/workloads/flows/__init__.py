@@ -9,5 +9,5 @@ and those after it are its tear-down, so neither get faults.
 - `discovery` runs a program twice before the scan, and `patterns` recognizes its steps in every further run.
 - `values` finds what a program takes from one response for a later request.
 - `prediction` works out the later reading requests of a program's run from those values.
-- `service` holds all flows of a scan, and knows which connections lead to the service.
+- `service` holds all flows of a scan, and knows which connections go to the service.
 """

@@ -37,7 +37,7 @@ async def discover_steps(
     Args:
         taken_names: The names of other requests, which the steps must not have.
         timeout: The seconds after which a request is taken for a long poll, and no longer keeps others waiting.
-        guard: Is asked before each run but the first.
+        guard: Decides before each run but the first whether the flow may be repeated.
 
     Raises:
         ScanNotStarted: The flow fails, sends no request to the service, or cannot or may not be repeated.
@@ -50,7 +50,7 @@ async def discover_steps(
         await asyncio.sleep(_RETRY_SECONDS)
         await guard.check(awaits_later_work=False)
         await runner.run_through(flow)
-    # A flow may test the rate limit. Status 429 is therefore kept from it only once it has failed after one.
+    # A flow may test the rate limit. So the scan hides status 429 from the flow only if the flow has failed after one.
     refusals = {index for index, request in enumerate(flow.requests) if request.outcome.is_rate_limited}
     has_worked = flow.failure is None and any(request.outcome.is_good for request in flow.requests)
     flow.usual_refusals = refusals if has_worked else set()

@@ -1,6 +1,6 @@
 """A flow that any program sends: a script, a test suite or a browser.
 
-The program's connections to the service are captured, and lead to a `Relay`. Its requests wait in a queue and are sent
+The program's connections to the service are captured, and go to a `Relay`. Its requests wait in a queue and are sent
 one at a time, so that even the parallel requests of a browser do not share their calls. All of its other connections,
 such as one to a database, get no faults. Those to other machines pass through a `TrafficRelay`.
 """
@@ -62,13 +62,13 @@ class StepBaseline:
     """The usual responses to one step, and the values of its previous request."""
 
     def __init__(self, responses: Sequence[RelayedResponse], first: Exchange, second: Exchange) -> None:
-        """Take the responses of runs that have succeeded for good ones, whatever their status.
+        """Use the responses of successful runs as the baseline, whatever their status.
 
         Args:
             first, second: The words of the step in the two runs before the scan.
         """
         self.constant_words = first.request & second.request
-        """The words that its request has had in every run so far."""
+        """The words that the step's request has had in every run so far."""
         self.previous_values: frozenset[str] = frozenset()
         self._checker = ResponseChecker()
         self._usual_content = UsualContent()
@@ -77,9 +77,12 @@ class StepBaseline:
         self._checker.baseline = self._checker.take_new_shapes()
         self.last_good_response = responses[-1] if responses else None
         self._early_response = self.last_good_response
-        """One from before the scan. Its small IDs can be told from those of the current run."""
+        """A good response from before the scan. Its small IDs can be told from those of the current run."""
         self._early_values = set(second.response - first.response)
-        """They include the latest item of a list that grows, which all later responses have too."""
+        """The words of `_early_response` that the run before lacked.
+
+        Later responses may have them too, as in a list.
+        """
 
     def recorded_response(self) -> tuple[RelayedResponse | None, set[bytes]]:
         """Return a response of an earlier run that sets no cookies, and its values that belong to that run."""
@@ -117,7 +120,7 @@ class ProgramRequest:
         self.response: RelayedResponse | None = None
         self.is_answered = asyncio.Event()
         self.period: Period | None = None
-        """The turn of a request that is no step, if it had its response before that ended."""
+        """For a request that is no step, the time from its send to its response, or None if that took too long."""
         self.relayed = request
         self._baseline: StepBaseline | None = None
         self._note_addresses = note_addresses
@@ -143,7 +146,7 @@ class ProgramRequest:
         return Exchange(words_in(self.relayed), words_in(self.response))
 
     def has_stale_value(self, baseline: StepBaseline | None) -> bool:
-        """Return whether the request has a value from a recorded response, where that of its step usually has none."""
+        """Return whether the request has a value from a recorded response, apart from its step's constant words."""
         if not self._stale_values:
             return False
         words = words_in(self.relayed)
@@ -218,7 +221,7 @@ class ProgramFlow(LoggedCommand):
     """The `Flow` that a shell command sends. It has no steps until `learn_steps` has been called.
 
     Args:
-        is_service_port: Tells whether a port of this machine leads to the service.
+        is_service_port: Tells whether a port of this machine belongs to the service.
         budget_seconds: The time limit of the whole scan. No pause of the program may be longer.
     """
 
@@ -249,7 +252,7 @@ class ProgramFlow(LoggedCommand):
         self.requests: list[ProgramRequest] = []
         """The requests of the latest run."""
         self.other_destinations: dict[str, bool] = {}
-        """The first addresses besides the service to which it has connected, each with whether it is a closed port."""
+        """The first few other addresses to which the program has connected, each with whether its port is closed."""
         self.other_request_seconds = _OTHER_REQUEST_SECONDS
         self.usual_refusals: set[int] | None = None
         """The indexes of the requests that have got status 429 in a good run, or None before the first one."""
@@ -265,7 +268,7 @@ class ProgramFlow(LoggedCommand):
         self._queue: asyncio.Queue[ProgramRequest] = asyncio.Queue(_MAX_QUEUED_REQUESTS)
         self._other_requests: set[asyncio.Task[None]] = set()
         self.has_unreadable_traffic = False
-        """Whether it has used another protocol than HTTP/1 with the service."""
+        """Whether the program has used another protocol than HTTP/1 with the service."""
 
     def learn_steps(self, steps: Mapping[StepKey, tuple[StepDescription, StepBaseline]]) -> None:
         """Recognize these steps in all further runs."""
@@ -309,7 +312,7 @@ class ProgramFlow(LoggedCommand):
             self.has_unreadable_traffic |= relay.has_unreadable_traffic
 
     async def route(self, destination: str) -> Route:
-        """Lead the connections to the service and to other machines to their relays, and leave all others alone."""
+        """Route the connections to the service and to other machines through relays, and leave all others alone."""
         if unix_socket_name(destination) is not None:
             return Route(is_reusable=True)
         host, port = split_address(destination)
@@ -380,7 +383,7 @@ class ProgramFlow(LoggedCommand):
             key = self._counter.count(request.pattern)
             baseline = None if key is None else self._baselines.get(key)
             if request.has_stale_value(baseline):
-                # It would concern the data of another run. A read can be made up for, but a write ends the run.
+                # The request would concern another run's data. A read gets a recorded response. A write ends the run.
                 request.answer_without_sending(None if request.writes else baseline)
                 continue
             if key is not None and baseline is not None:
@@ -424,7 +427,7 @@ class ProgramFlow(LoggedCommand):
             exiting.cancel()
 
     def _describe_failure(self, exit_code: int | None) -> Outcome:
-        """Blame the last request that has failed or, without one, the last request. An icon is no likely cause."""
+        """Describe a failed run by its last failed request, or else by its last request. `/favicon.ico` is ignored."""
         detail = "the flow did not end" if exit_code is None else f"the flow {describe_exit(exit_code)}"
         requests = [request for request in self.requests if request.declaration.path != "/favicon.ico"]
         if not requests:

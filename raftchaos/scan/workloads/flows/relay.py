@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 _READ_BYTES: Final = 64 * 1024
 _MAX_HEAD_BYTES: Final = 1024 * 1024
 _MAX_BODY_BYTES: Final = 256 * 1024 * 1024
-"""A body is kept in memory, so that its request can be sent again."""
+"""The size of the largest body. A body is kept in memory, so that its request can be sent again."""
 _HTTP1_START: Final = re.compile(rb"(?!PRI )[A-Z-]+( |\Z)")
 _CONNECTION_HEADERS: Final = frozenset({b"connection", b"keep-alive", b"upgrade", b"http2-settings", b"expect"})
 """The headers that concern a single connection (RFC 9110, section 7.6.1), and the one that the relay answers."""

@@ -86,11 +86,11 @@ class StepDescription:
     may_be_copied: bool
     """Whether a copy of the request leaves nothing behind that later steps would have to clean up."""
     first_send: Period | None
-    """The time of its very first send, when the caches of the service were still cold."""
+    """The time of the step's very first send, when the caches of the service were still cold."""
     needed_positions: frozenset[int] = frozenset()
-    """The positions of the steps from whose responses it takes a value."""
+    """The positions of the steps from whose responses this step takes a value."""
     is_scanned: bool = True
-    """Whether it gets faults. Otherwise another flow has a step with the same name that does."""
+    """Whether the step gets faults. Otherwise another flow has a step with the same name that does."""
 
 
 class Flow(Protocol):
@@ -114,7 +114,7 @@ class Flow(Protocol):
 
     @property
     def is_written_by_user(self) -> bool:
-        """Whether its success shows that the service has done what the user expects."""
+        """Whether the user has written the flow. If so, its success shows that the service does what they expect."""
 
     @property
     def may_have_login(self) -> bool:
@@ -137,7 +137,7 @@ class Flow(Protocol):
         """
 
     async def duplicate(self) -> Flow:
-        """Return a flow with the same steps, whose run may be in progress at the same time. It is always the same."""
+        """Return a flow with the same steps, which may run at the same time. Each call returns the same object."""
 
 
 class FlowRunner:
@@ -151,13 +151,13 @@ class FlowRunner:
         self.timeout = timeout
         self._rate_limit = rate_limit
         self._move: asyncio.Task[None] | None = None
-        """The work in progress on the way to the next request. It outlasts a cancellation of its caller."""
+        """The task that takes the flow to its next request. It outlasts a cancellation of its caller."""
         self._flow: Flow | None = None
         self._pending: PendingRequest | None = None
         self._outcome: Outcome | None = None
         """The outcome of the pending request, or None while it has not been sent."""
         self._has_met_trial = False
-        """Whether the pending request has been sent as more than an earlier or a later step."""
+        """Whether a trial has sent the pending request, as opposed to the set-up or the tear-down of another step."""
         self._sent_positions: set[int] = set()
         self._waited_seconds_before_run = 0.0
         self._was_cut_off = False
@@ -166,7 +166,7 @@ class FlowRunner:
         """The flows whose clean-up a trial may have prevented, as by opening a circuit breaker."""
         self._has_run_met_trial = False
         self._kept_back: PendingRequest | None = None
-        """The request that the flow takes for answered, for as long as it has not been sent."""
+        """The request that the flow believes to be answered although it has not been sent, or None."""
         self._swapped_flows: set[Flow] = set()
         """The flows in whose latest run a step may have followed the one that should have removed its data."""
         self.run = FlowRun()
@@ -226,7 +226,7 @@ class FlowRunner:
         return await request.send(timeout)
 
     async def _catch_up(self, on_response: ResponseListener) -> None:
-        """Send the request that a pair has not got to. Without its data, the clean-up might remove that of others."""
+        """Send the request that a pair has kept back. Without its data, the clean-up might remove other data."""
         if self._kept_back is not None and self._flow is not None and self._pending is not None:
             name = self._flow.steps[self._kept_back.position].name
             sent_at = now()
@@ -275,7 +275,10 @@ class FlowRunner:
         return is_refused and flow in self._unfinished_flows and not self._has_run_met_trial
 
     async def _remove_leftover(self, flow: Flow, on_response: ResponseListener) -> None:
-        """Run a flow to its end whatever its steps answer. It serves no trial, because its data is unusual."""
+        """Run a flow to its end despite failures, so that it cleans up.
+
+        No trial uses this run, whose data is unusual.
+        """
         self._was_cut_off = True
         await self._make_move(self._begin(flow))
         await self.finish(on_response)
@@ -343,14 +346,14 @@ class FlowRunner:
         if self._flow.steps[self._pending.position].writes:  # Further polls may wait for the work of this send.
             self.run.is_work_lost = None
         self._sent_positions.add(self._pending.position)
-        self._outcome = self._outcome or Outcome(OutcomeKind.NO_RESPONSE)  # It stays so if the caller stops waiting.
+        self._outcome = self._outcome or Outcome(OutcomeKind.NO_RESPONSE)  # This remains if the caller gives up.
         outcome = await self._pending.send(timeout)
         if self._has_failed_step:
             self._outcome = outcome
         return outcome
 
     async def finish(self, on_response: ResponseListener, *, may_repeat: bool = True) -> ClientFailure | None:
-        """Let the paused run end. Return when the flow has failed, if the response that was kept back seemed good.
+        """Let the paused run end. Return a `ClientFailure` if the flow then fails although its response seemed good.
 
         The flow must reach the steps that clean up, or it may leave data behind that makes its next run fail. A step
         that has failed is therefore sent once more if `may_repeat` allows, and the flow does not see its failure.
@@ -512,7 +515,7 @@ class StepRequest:
         return self._pending is not None or self._outcome_without_send().is_good
 
     def _outcome_without_send(self) -> Outcome:
-        """Return the outcome of a run that has ended before the step. Only a reading one, such as a poll, may vary."""
+        """Return the outcome of a run that has ended before the step. Only a read, such as a poll, may be skipped."""
         if self._flow.failure is None and self.writes:
             return Outcome(OutcomeKind.NOT_REACHED, detail="the flow ended without it")
         return self._flow.failure or self._usual_outcome
@@ -548,7 +551,7 @@ class StepRequest:
         return await self._runner.finish(on_response, may_repeat=may_repeat)
 
     def standalone_copy(self) -> StandaloneStep | None:
-        """Return the request of the earliest run, which shows best whether it outlasts further runs."""
+        """Return the step as a standalone request from its earliest good run, or None if it must not be copied."""
         if not self._may_be_copied or self._first_request is None:
             return None
         return StandaloneStep(self, self._first_request, self._runner.timeout)
@@ -580,7 +583,7 @@ class StandaloneStep:
     async def prepare(self) -> None:
         """Take the request from a new run if the old one has failed, since its session may have ended.
 
-        A read that works again is kept. That of a new run would get other data, which looks like a wrong response.
+        A read that works again is kept. The read of a new run would get other data, which looks like a wrong response.
         """
         if self._has_failed and not self.writes:
             await self.send(self._timeout)

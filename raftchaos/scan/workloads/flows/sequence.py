@@ -146,7 +146,7 @@ class _SequenceStep:
         self.is_failure_hidden = False
         self.is_kept_back = False
         self.late_pass: Iteration | None = None
-        """The pass with the values that it has captured, if it was kept back and has had a good response since."""
+        """The pass with the step's captured values, if the step was kept back and has had a good response since."""
         self._sequence = sequence
         self._iteration = iteration
         self._before_request = iteration.identical_copy()

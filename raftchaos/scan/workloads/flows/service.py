@@ -172,11 +172,11 @@ class ServiceFlows:
                 if isinstance(target, ServiceTarget) and await _is_down(target):
                     await target.restart()
                 self.has_unfinished_run = not await self._runner.clean_up()
-        except (TimeoutError, ScanStopped, RaftchaosError) as error:  # None is worth the loss of the findings.
+        except (TimeoutError, ScanStopped, RaftchaosError) as error:  # The findings must not be lost.
             log.debug("the last run of a flow was given up: %r", error)
 
     async def _finish_without_report(self) -> None:
-        """Do the same after an error, or after an interruption before the first trial."""
+        """Call `finish` after an error or an early interruption, and log a warning if a run stays unfinished."""
         is_reported = self.has_unfinished_run
         if not is_reported:
             await self.finish(None, is_interrupted=True)

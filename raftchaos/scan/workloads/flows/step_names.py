@@ -19,7 +19,7 @@ from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepKey, dis
 _API_VERSION: Final = re.compile(r"[0-9]{1,2}\.[0-9]{1,2}")
 """A segment of a path that the name of a step keeps, although it has digits."""
 _FIELD_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z_.-]{0,23}")
-"""A key that is longer or has a digit may be a value, as in a map of IDs."""
+"""A key that may appear in a step's name. A longer one, or one with a digit, may be a value, as in a map of IDs."""
 _MAX_NAMED_FIELDS: Final = 2
 
 

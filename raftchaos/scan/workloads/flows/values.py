@@ -16,12 +16,12 @@ from raftchaos.scan.workloads.flows.relay import RelayedRequest, RelayedResponse
 
 _MAX_SEARCHED_BYTES: Final = 1024 * 1024
 _MAX_ID_LENGTH: Final = 40
-"""A longer word is a token, such as that against CSRF, and names no object."""
+"""The length of the longest ID. A longer word is a token, such as a CSRF token, and names no object."""
 _TIME_OR_WORD: Final = re.compile(
     rb"\d{4}-\d\d-\d\d|\d\d:\d\d(?::\d\d(?:\.\d+)?)?"
     rb"|([\da-fA-F]{8}(?:-[\da-fA-F]{4}){3}-[\da-fA-F]{12}|[A-Za-z]++(?=\d++(?![A-Za-z]))|[A-Za-z\d]+)"
 )
-"""Only a word is in the group. The parts of a time would look like small IDs. `comment12` is two words."""
+"""A word, in the group, or a time, whose parts would otherwise look like small IDs. `comment12` is two words."""
 _OTHER_HEADERS: Final = re.compile(rb"host|origin|user-agent|accept.*|content-length|date|(set-)?cookie")
 """The headers that have no value of the application. A recorded response sets no cookie, so none can be stale."""
 

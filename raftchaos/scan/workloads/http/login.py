@@ -22,11 +22,11 @@ from raftchaos.scan.inputs.openapi.security import IssuedToken, Placement, Token
 
 REFUSALS: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 _TIMEOUT_SECONDS: Final = 10.0
-"""Password hashes are slow on purpose."""
+"""The timeout of a request outside of trials. It is long, because password hashes are slow on purpose."""
 _RENEWAL_SHARE: Final = 1 / 3
 """The share of a token's lifetime after which it is renewed. The rest must outlast a trial with a hang."""
 _MIN_LIFETIME_SECONDS: Final = 9.0
-"""A token that ends sooner was probably revoked. Frequent logins could lock the account."""
+"""The shortest lifetime that is assumed for a token. Frequent logins could lock the account."""
 _RETRY_SECONDS: Final = 2.0
 _METHOD_PRESERVING_REDIRECTS: Final = (HTTPStatus.TEMPORARY_REDIRECT, HTTPStatus.PERMANENT_REDIRECT)
 
@@ -57,7 +57,7 @@ class TokenLogin:
         self.placement = placement
         self.token = source if isinstance(source, str) else None
         self.tokens: list[str] = []
-        """The first and the latest token that it has got, which no report may show."""
+        """The first and the latest token that the login has got, which no report may show."""
         self.protected_read: HttpRequest | None = None
         """A request that works only with a valid token. It tells an expired one from a missing permission."""
         self._issued_at = 0.0
@@ -84,7 +84,7 @@ class TokenLogin:
         return request._replace(headers=headers)
 
     def note(self, response: HttpResponse) -> None:
-        """Take a refusal as a sign that the token may have expired."""
+        """Remember a response with status 401 or 403, since the token may have expired."""
         if response.status in REFUSALS:
             self._refusal = response.status
 
@@ -101,7 +101,7 @@ class TokenLogin:
         if age < _RENEWAL_SHARE * self._lifetime_seconds:
             if not await self._has_expired():
                 return False
-            if self._lifetime_seconds == math.inf and not self._has_seen_restart:  # The service has not stated it.
+            if self._lifetime_seconds == math.inf and not self._has_seen_restart:  # No lifetime was stated.
                 self._lifetime_seconds = max(age, _MIN_LIFETIME_SECONDS)
         old_token = self.token
         lifetime_seconds = self._lifetime_seconds

@@ -65,13 +65,13 @@ from raftchaos.scan.workloads.http.login import TokenLogin
 
 _SECRETS_TIMEOUT_SECONDS: Final = 10.0
 LOGIN_HEADER: Final = re.compile(r"cookie|auth|token|session|key", re.IGNORECASE)
-"""It is found in the names of the headers that carry a login."""
+"""The pattern for the names of the headers that carry a login."""
 ACCESS: Final = DirectAccess(ProbePolicy())
 _UnmetExpectation = HeaderMismatch | TextNotFound | PatternNotMatched | JsonPathNotFound | JsonValueMismatch
 
 
 class _Rendered(Exception):
-    """Ends a pass once its request is known. A response would change the login that all passes share."""
+    """Stops a pass as soon as its request is built. Going on to a response could change the shared login."""
 
 
 class OriginSession:

@@ -95,7 +95,7 @@ async def running_service(arguments: Sequence[str], origin: str, start_timeout: 
 
 @contextlib.asynccontextmanager
 async def running_compose_service(options: ComposeOptions, origin: str, start_timeout: float) -> AsyncIterator[None]:
-    """Do the same as `running_service` for a Compose service, which may already be running."""
+    """Run a Compose service for the duration of the block, like `running_service`. It may already be running."""
     async with project_running(options):
         if not await readiness.wait_until_running(origin, time.monotonic() + start_timeout):
             raise ScanNotStarted.because(

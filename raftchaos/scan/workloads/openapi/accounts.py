@@ -34,9 +34,10 @@ class NewAccount(NamedTuple):
     headers: dict[str, Value]
 
     def sign_up_flow(self, origin: str) -> Flow:
-        """Return a flow in which only the sign-up gets faults. The first visit shows whether their damage lasts.
+        """Return a flow that signs up, logs in and reads the account. Only the sign-up gets faults.
 
-        It goes on after a refused sign-up too: the login succeeds only with this run's password, and a read follows.
+        The later steps show whether damage lasts. They run after a refused sign-up too, which is safe because the login
+        succeeds only with this run's password, and only a read follows.
         """
         steps = (self.sign_up, self.login, self.read)
         declared = declare(origin, steps, [self.sign_up])
@@ -47,7 +48,7 @@ class NewAccount(NamedTuple):
         """Return the goals for those operations that can concern only this account."""
         goals = []
         for operation in operations:
-            # One that needs no login cannot be about its caller.
+            # An operation that needs no login cannot be about its caller.
             is_doubtful = intents.is_destructive(operation) and not security.is_protected(document, operation)
             path_values = {
                 variable.name: value for variable in operation.variables if (value := self._own_value(variable.name))

@@ -48,9 +48,12 @@ from raftchaos.scan.workloads.openapi.steps import (
 _MAX_REQUESTS: Final = 8
 """The number of different requests for one operation. Each refusal usually settles all the fields that it names."""
 _MAX_LARGER_REQUESTS: Final = 3
-"""The same for each extent above the minimal one, which the operation can do without."""
+"""The number of different requests for each extent above the minimal one, which the operation can do without."""
 _MAX_DRAFTS: Final = 60
-"""A draft with a reference to no record is revised without a request."""
+"""The number of drafts for one operation.
+
+It exceeds `_MAX_REQUESTS`, since many drafts are revised without a request.
+"""
 _REVISABLE_STATUSES: Final = (
     HTTPStatus.BAD_REQUEST,
     HTTPStatus.NOT_FOUND,
@@ -71,7 +74,7 @@ class Failure(NamedTuple):
     gap: Gap
     reply: Reply | None = None
     cause: Operation | None = None
-    """The operation that it needs, if it has failed only because that one has."""
+    """The operation that this one needs, if this one has failed only because that one has."""
 
     @classmethod
     def of_repetition(cls, reply: Reply | None) -> Failure:
@@ -108,11 +111,11 @@ class Goal:
     """The identifier of the record that the operation concerns, or within which it creates one."""
     headers: Mapping[str, Value] = field(default_factory=dict)
     is_second_edit: bool = False
-    """Whether it is to change other fields than the first step of the same operation."""
+    """Whether the request is to change other fields than the first step of the same operation."""
 
     @property
     def has_own_subject(self) -> bool:
-        """Whether the run has created that record."""
+        """Whether the run has created the record of `subject`."""
         return self.subject is not None and self.subject.is_own
 
 

@@ -3,7 +3,7 @@
 A service may tie an existing record to a new one, as when it assigns a printer to a room. Names do not show that, so
 the rows must. A record is not deleted if any of these holds:
 
-1. A row that existed before the scan now holds its ID, or the key of a new row that leads to it.
+1. A row that existed before the scan now holds its ID, or the key of a new row that refers to it, directly or not.
 2. It was given a value that the document offers, such as one of an `enum`, unless all rows were read and that value
    identifies none of them.
 3. Its requests have updated an existing row of a table in which the first rule cannot be checked.
@@ -92,7 +92,7 @@ class ExistingRows:
         return bool(tables) and all(table.limit is None for table in tables)
 
     def _references(self, deletion: Deletion, current: Snapshot) -> set[str]:
-        """Return the values that existing rows have got, and those in the new rows to which these values lead."""
+        """Return the values that existing rows have gained, and the values of the new rows that those refer to."""
         pending: list[str] = []
         new_values_by_key: defaultdict[str, list[str]] = defaultdict(list)
         for table_key, table in current.items():

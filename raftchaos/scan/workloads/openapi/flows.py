@@ -27,7 +27,7 @@ from raftchaos.scan.workloads.openapi.steps import Reply, RunPair, Sender, Step,
 MAX_CONTENTS: Final = 2
 """The number of children that a record gets before it is deleted."""
 _MAX_READS_BESIDE_WRITES: Final = 2
-"""Each trial of a write costs a run of its whole flow, so further reads get flows of their own, which come last."""
+"""The number of reads in a flow that writes. Each trial of a write runs the whole flow, so more reads get their own."""
 _MAX_READS_PER_FLOW: Final = 5
 _MAX_SINGLE_READS: Final = 10
 """The number of single reads that are learned together. Each such set costs one watch of the idle service."""
@@ -136,7 +136,7 @@ class FlowGenerator:
         """Return the failed operation at the start of the chain on which one depends, or None if it failed itself."""
         chain = [operation]
         while (cause := self._direct_cause_of(chain[-1])) is not None:
-            if cause in chain:  # They need each other, so none is the first.
+            if cause in chain:  # The operations need each other, so none is the first.
                 return None
             chain.append(cause)
         return chain[-1] if len(chain) > 1 else None
@@ -281,7 +281,10 @@ class FlowGenerator:
         return not any(refusals) and runs.steps == flow
 
     async def _pursue(self, goals: Sequence[Goal], runs: RunPair) -> list[Step]:
-        """Return the steps for the goals that work. Before the destructive ones, try again what a write may enable."""
+        """Return the steps for the goals that work.
+
+        Failed goals are retried after a write, and destructive ones come last.
+        """
         steps: list[Step] = []
         destructive = [goal for goal in goals if intents.is_destructive(goal.operation)]
         pending = [goal for goal in goals if goal not in destructive]

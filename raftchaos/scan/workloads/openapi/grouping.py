@@ -68,7 +68,7 @@ def group_by_record(catalog: Catalog, operations: Sequence[Operation]) -> list[l
 
 
 def _parents_by_creator(catalog: Catalog) -> dict[Operation, list[Operation]]:
-    """Return for each creation those of the records that it names, in its path or in a field such as `order_id`."""
+    """Return the creators of the records that each creation names, in its path or in a field such as `order_id`."""
     nouns = {creator: record_noun(creator) for creator in catalog.creators}
 
     @functools.cache

@@ -70,7 +70,10 @@ def varies(value: Value) -> bool:
 
 
 def proved_by_read(key: Value, read: Step) -> Value | None:
-    """Return a key as an own one if reading its record back shows that. Each run then has to do so before it writes."""
+    """Return a key marked as the run's own if reading its record back proves that, or else None.
+
+    Each later run must then read the record back before it writes.
+    """
     assert key.claim is not None, "the key is captured"
     step, name = key.claim
     step.readers[name] = read

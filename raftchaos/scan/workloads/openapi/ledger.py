@@ -49,16 +49,16 @@ class Ledger:
         self.changed_records: dict[str, ChangedRecord] = {}
         """The requests that have changed an existing record and are sent no more, by the names of their operations."""
         self.on_change: Callable[[str], None] = lambda _: None
-        """Is called with the name of the operation when one is added."""
+        """A function that is called with the name of each operation that is added to `changed_records`."""
         self._runs: dict[str, Run] = {}
         self._kept_runs: dict[str, Run] = {}
         self._finished_leftovers: tuple[LeftRecords, ...] = ()
         self._unjudged: list[Exchange] = []
         """The writes whose calls may not all have arrived."""
         self._recent_writes: list[Exchange] = []
-        """Those, and the writes that overlap with them."""
+        """The unjudged writes, and the writes that overlap with them."""
         self._calls: dict[int, Call] = {}
-        """The calls to databases since the first of those was sent."""
+        """The calls to databases since the first unjudged write was sent, by their IDs."""
         self._first_writes: dict[Step, Exchange] = {}
         """The first good send of each step that writes."""
         if trace is not None:

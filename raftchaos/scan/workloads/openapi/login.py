@@ -24,7 +24,7 @@ from raftchaos.scan.workloads.http.requests import ACCESS, OriginSession
 
 _MAX_TRIED_READS: Final = 12
 _MAX_PROTECTED_READS: Final = 5
-"""Some of them may be for administrators only."""
+"""The number of protected reads with which a login is tested. Some of them may be for administrators only."""
 _MAX_REFUSED_PASSWORDS: Final = 3
 _NO_SUCH_OPERATION: Final = (HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED)
 _REMEDIES: Final = {
@@ -61,7 +61,7 @@ class LoginSearch:
         self._protected_reads: list[tuple[HttpRequest, int]] = []
         """Some reads, each with the status with which it is refused without a login."""
         self._reads: dict[str, Operation] = {}
-        """Their operations by their URLs."""
+        """The operations of those reads, by their URLs."""
 
     async def is_needed(self) -> bool:
         """Send some reads without a login, and return whether any of them is refused."""

@@ -72,9 +72,9 @@ class FlowMaker:
         """Whether a creation in one of `requests` has changed an existing record. The scan must then end."""
         self.on_late_change: Callable[[], None] = lambda: None
         self.on_clean_up: Callable[[], None] = lambda: None
-        """Is called when a cancellation has to wait for the deletion of records."""
+        """A function that is called when a cancellation has to wait for the deletion of records."""
         self.is_out_of_time: Callable[[], bool] = lambda: False
-        """Returns whether the making must end as after a cancellation."""
+        """A function that returns whether the making of flows must end, as after a cancellation."""
         self._left_out: dict[Operation, Failure] = {}
         self._is_cancelled = False
 

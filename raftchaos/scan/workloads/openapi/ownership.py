@@ -30,7 +30,7 @@ from raftchaos.scan.workloads.openapi.steps import Claim, Step, render
 
 @dataclass(eq=False, kw_only=True)
 class Exchange:
-    """One send of a step. Times are on the clock of the calls."""
+    """A single send of a step. Times are on the clock of the calls."""
 
     step: Step
     values: Mapping[str, CapturedValue]
@@ -42,7 +42,7 @@ class Exchange:
     """The values that its flow has taken from the response. They are masked in the response's Location."""
     rows: RowChanges = field(default_factory=RowChanges)
     returns_existing_record: bool = False
-    """Whether its record has the ID of one that was listed before, or that another run has got."""
+    """Whether the returned record has an ID that was listed before, or that another run has got."""
 
     @property
     def run_name(self) -> str:
@@ -73,12 +73,12 @@ class Exchange:
 
     @property
     def identifier(self) -> str | None:
-        """The ID of that record, if it shows one."""
+        """The ID of `record`, if it shows one."""
         return records.identifier_of(self.record, record_noun(self.step.operation))
 
     @property
     def has_inserted(self) -> bool | None:
-        """Whether the trace shows that it has inserted its kind of record, or None if it cannot."""
+        """Whether the trace shows that the request has inserted its kind of record, or None if it cannot tell."""
         has_inserted = self.rows.has_inserted(record_noun(self.step.operation))
         return None if not has_inserted and self.status == HTTPStatus.ACCEPTED else has_inserted
 
@@ -91,7 +91,7 @@ class Exchange:
         return capture_value(self.step.captures[name], self.response, CookieStore())
 
     def is_unique_to_run(self, value: object) -> bool:
-        """Return whether a value contains the run's unique text, or is another unique value that this has sent."""
+        """Return whether a value contains the run's unique text, or is another unique value of this request."""
         text = str(value).lower()
         if self.run_name in text or str(self.values[UUID_NAME]) in text:
             return True
@@ -103,7 +103,7 @@ class Exchange:
         return any(self.is_unique_to_run(value) for value in record.values() if isinstance(value, str | int))
 
     def refers_to_own_record(self, record: Json) -> bool:
-        """Return whether a record has the ID of one that this has named, in a field that is named after it."""
+        """Return whether a record has the ID of one of the step's `own_records`, in a field that is named after it."""
         for name, member in record.items():
             noun = records.split_attribute(name)[0]
             identifier = records.identifier_of(as_mapping(member), noun) or str(member)
@@ -192,7 +192,7 @@ def _may_be_other_record(noun: Words, operation: Operation) -> bool:
 
 
 def _record_around(source: Exchange, claim: Claim) -> Json:
-    """Return the record in a response that a captured value identifies. A foreign key identifies none of them."""
+    """Return the record in a response that a captured value identifies. It is empty if the value is a foreign key."""
     capture = claim.step.captures[claim.name]
     if capture.json_path is None or source.response is None:
         return source.record

@@ -77,7 +77,7 @@ class Resources:
         self._in_progress: set[Operation | str] = set()
         """The operations and the routes of the variables that are being worked out."""
         self._awaited: set[Operation | str] = set()
-        """Those of them that were needed meanwhile. A failure is not final while there are any."""
+        """The entries of `_in_progress` that were needed meanwhile. A failure is not final while there are any."""
         self._second_creations: dict[Operation, Step | Failure] = {}
         self._keys: dict[str, Value | None] = {}
         """The value for each variable by its route."""
@@ -133,7 +133,7 @@ class Resources:
         return Purpose.CHANGE if is_change else Purpose.ACT
 
     async def result_of(self, operation: Operation) -> Step | Failure | None:
-        """Return the step of an operation that creates or lists records. It is None for one that needs itself."""
+        """Return the step or the failure of an operation that creates or lists records, or None if it needs itself."""
         if operation in self.results:
             return self.results[operation]
         if operation in self._in_progress:
@@ -141,7 +141,7 @@ class Resources:
             return None
         with self._working_out(operation):
             if operation.writes and self._attempts.allow_writes and not operation.variables:
-                await self._working(self.catalog.readers.get(operation.route))  # It shows which records exist already.
+                await self._working(self.catalog.readers.get(operation.route))  # The list shows the existing records.
             goal = await self.goal_for(operation)
             result = await self.find_step(goal)
             may_need_contents = operation.writes and isinstance(result, Failure) and result.may_depend_on_state
@@ -245,7 +245,7 @@ class Resources:
         if not self._means_user(own_noun):
             creators += catalog.creators_named(_noun_of_variable(variable), variable.route)
         if variable.route in catalog.readers:
-            # It may look up a record of another collection, as `/users/by-name/{name}` and `/objects/{hash}` do.
+            # The path may look up a record of another collection, as `/users/by-name/{name}` and `/objects/{hash}` do.
             creators += catalog.creators_of(variable.collection.rpartition("/")[0])
             if not names_identifier(variable.name):
                 for namesake in catalog.namesakes_of(variable):
@@ -306,7 +306,7 @@ class Resources:
         return None
 
     async def _confirm(self, step: Step, variable: PathVariable, key: Value, *, is_likely: bool) -> Value | None:
-        """Return a key as an own one if it names the record that a step has created, or else None.
+        """Return a key marked as the run's own if it names the record that a step has created, or else None.
 
         Args:
             is_likely: Whether the names in the document say so. Otherwise only a unique text in the record proves it.

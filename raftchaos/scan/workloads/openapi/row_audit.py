@@ -39,7 +39,7 @@ from raftchaos.scan.workloads.openapi.cascades import Deletion, ExistingRows
 _MAY_BE_READ: Final = (None, UnreadReason.NOT_NEEDED, UnreadReason.UNKNOWN_LOGIN)
 """The states of a database that the reader has not given up on."""
 _TIME_OF_LAST_USE: Final = re.compile(r"(activity|active|seen|accessed|visited|login|logged in|sign in) (at|on|time)")
-"""Any request of the scan's user may set such a column, also without `last` in its name."""
+"""The columns for the time of a user's last activity. Any request of the scan may set them."""
 
 
 class RowAudit:
@@ -87,7 +87,7 @@ class RowAudit:
         accesses = self._databases.accesses()
         has_all = all(access.unread_reason is None and access.dependency in read_databases for access in accesses)
         rows = ExistingRows(tables, has_all_databases=has_all, late_readings=dict(self._late_databases))
-        if rows != self._existing_rows:  # It has an index, which takes time to build.
+        if rows != self._existing_rows:  # Otherwise keep the old one, whose index is slow to build.
             self._existing_rows = rows
         return self._existing_rows.may_be_deleted_by(deletion, current)
 

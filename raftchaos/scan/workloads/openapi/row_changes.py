@@ -64,7 +64,7 @@ class RowChanges:
             if count <= other_runs:
                 rows.undecided_tables.add(table)
                 del rows.inserted[table]
-        if other_runs:  # Each of them may have updated its own records.
+        if other_runs:  # Each other run may have updated its own records.
             rows.overwrites.clear()
         rows.skipped_tables -= {*rows.inserted, *rows.undecided_tables}
         return rows

@@ -32,7 +32,7 @@ from raftchaos.scan.workloads.openapi.steps import WITHHELD, Claim, Reply, Step
 _MAX_DETAIL_LENGTH: Final = 140
 _START_POLL_SECONDS: Final = 0.2
 _FIRST_MADE_UP_ID: Final = 10**31
-"""A number with 32 digits is valid both as an integer and as a UUID."""
+"""The first ID that a dry run makes up. A number with 32 digits is valid both as an integer and as a UUID."""
 
 
 class LiveSender:

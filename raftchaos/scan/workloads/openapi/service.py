@@ -34,13 +34,13 @@ from raftchaos.scan.workloads.openapi.senders import LiveSender
 from raftchaos.scan.workloads.openapi.shared_trace import SharedTrace
 
 AskToken = Callable[[], Awaitable[str]]
-"""Returns the token that the user types, which is empty if they have none."""
+"""A function that returns the token that the user types, which is empty if they have none."""
 
 logger = logging.getLogger(__name__)
 
 _DOWNLOADED_FILE: Final = "the downloaded file"
 _RELOAD_SECONDS: Final = 30.0
-"""A large service may need several seconds to build its document."""
+"""The timeout for downloading the document again. A large service may need several seconds to build it."""
 _ANONYMOUS_DOCUMENT: Final = (
     "The scan uses the public OpenAPI document, which may lack operations. With the credentials: %s"
 )

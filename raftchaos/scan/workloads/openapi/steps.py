@@ -29,7 +29,7 @@ from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 WITHHELD: Final = Outcome(OutcomeKind.NOT_REACHED, detail="it might change a record that this run has not created")
 WITHHELD_DELETION: Final = Outcome(OutcomeKind.NOT_REACHED, detail="it might delete an existing record too")
 _ANY_ANSWER: Final = ResponseExpected(status=["2xx", "4xx"])
-"""A service may refuse to delete a record that is still in use, and the flow has done its work by then."""
+"""The responses that a clean-up accepts. A service may refuse to delete a record that is still in use."""
 _placeholder_numbers = itertools.count(1)
 
 
@@ -61,7 +61,7 @@ class Reply(NamedTuple):
 
 
 class Sender(Protocol):
-    """The way to the service."""
+    """The interface through which steps are sent to the service."""
 
     async def send(self, step: Step, values: Mapping[str, CapturedValue]) -> Reply:
         """Send a step with these values for its placeholders."""
@@ -77,22 +77,22 @@ class Step:
     operation: Operation
     request: SequenceRequest
     needs: tuple[Step, ...] = ()
-    """The steps that must precede it in its run."""
+    """The steps that must precede this one in its run."""
     purpose: Purpose = Purpose.ACT
     is_second_edit: bool = False
-    """Whether it follows another step of its operation, and changes other fields."""
+    """Whether the step follows another one of its operation, and changes other fields."""
     has_extras: bool = False
     """Whether its request has more than the minimal extent."""
     subject: Step | None = None
-    """The step that provides the record which it concerns, or within which it creates one."""
+    """The step that provides the record which this one concerns, or within which this one creates a record."""
     own_records: tuple[tuple[Words, Value], ...] = ()
-    """The records of its run that it names, each with the noun of its variable or its field."""
+    """The run's own records that the step names, each with the noun of its variable or its field."""
     is_given: bool = False
     """Whether the user has written its request."""
     has_existing_record: bool = False
-    """Whether the record that it creates was given an existing one, to which a deletion might cascade."""
+    """Whether the record that the step creates was given an existing one, to which a deletion might cascade."""
     offered_values: frozenset[str] = frozenset()
-    """The values from enumerations and defaults that it gives its record. Each may name an existing one."""
+    """The values from enumerations and defaults that the step gives its record. Each may name an existing one."""
     overwritten_tables: set[str] = field(default_factory=set)
     """The tables in which any of its sends was seen to update an existing row."""
     generators: Mapping[str, Generated] = field(default_factory=dict)
@@ -102,11 +102,11 @@ class Step:
     captures: dict[str, Capture] = field(default_factory=dict)
     """The values that later steps may take from its response, by the names of their placeholders."""
     readers: dict[str, Step] = field(default_factory=dict)
-    """For each of those that identifies a record, the step that reads it back, if only that shows whose it is."""
+    """The step that reads a record back, by the name of its capture, if only that read shows who has created it."""
     samples: list[Sample] = field(default_factory=list)
-    """Its first good exchange in each of the two runs."""
+    """The step's first good exchange in each of the two runs."""
     possible_needs: tuple[Step, ...] = ()
-    """The steps that had added to its records when it first worked, such as an item of the order that it pays."""
+    """The steps that had added to this step's records when it first worked, such as an item of an order to pay."""
 
     @property
     def name(self) -> str:
@@ -198,9 +198,9 @@ class Value(NamedTuple):
     step: Step | None = None
     """The step that a request with this value needs."""
     is_own: bool = False
-    """Whether it was unique to both samples, or named a record that their runs had created."""
+    """Whether the value was unique in both samples, or named a record that their runs had created."""
     claim: Claim | None = None
-    """What each later run must prove about it. A value that is unique to the run needs no proof."""
+    """What each later run must prove about the value. A value that is unique to the run needs no proof."""
 
 
 class Refusal(NamedTuple):
@@ -208,9 +208,9 @@ class Refusal(NamedTuple):
 
     step: Step
     reply: Reply | None
-    """None if it was not sent, because an earlier response lacked a value for it."""
+    """The result, or None if the request was not sent, because an earlier response lacked a value for it."""
     is_repetition: bool
-    """Whether it had worked in the first run."""
+    """Whether the request had worked in the first run."""
 
 
 class _Run:
@@ -239,7 +239,7 @@ class RunPair:
         self._sender = sender
         self._runs = [_Run() for _ in range(count)]
         self.steps: list[Step] = []
-        """The steps that have worked in both, in their order."""
+        """The steps that have worked in both runs, in their order."""
 
     async def send(self, step: Step) -> Refusal | None:
         """Send a step in both runs, after those of its needs that they lack. Return the first refusal, if any."""
