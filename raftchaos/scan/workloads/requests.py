@@ -122,7 +122,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         )
         self.deployment = DeploymentWorkload(self._service, service.target, lambda: self.assignment)
         self._known_damage = KnownDamage()
-        self._disturbed_dependency: str | None = None
+        self._faulted_dependency: str | None = None
         """The dependency that the latest batch has tested as a whole, until the next health check."""
 
     @property
@@ -158,7 +158,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 await self._report_follow_ups(history)
             is_for_dependency = self.planner.traits_of(history.trial).site_kind is SiteKind.DEPENDENCY
             if is_for_dependency and history.trial.impact is not Impact.SINGLE_FAILURE:
-                self._disturbed_dependency = history.trial.dependency
+                self._faulted_dependency = history.trial.dependency
 
     async def _report_follow_ups(self, history: History) -> None:
         profile = self._knowledge.profiles[history.trial.request]
@@ -167,8 +167,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 await self.listener.report(FollowUp(trial, source=history.trial))
 
     async def check_health(self, earlier: Malfunction | None = None, *, is_final: bool = False) -> None:
-        dependency = self._disturbed_dependency
-        self._disturbed_dependency = None
+        dependency = self._faulted_dependency
+        self._faulted_dependency = None
         async with self._health_check.reporting_final_damage():
             if is_final:
                 await self._health_check.check_everything()
