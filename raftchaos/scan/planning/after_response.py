@@ -1,7 +1,7 @@
-"""The trials whose fault follows a response: a restart between two steps, and a long outage for a job.
+"""Plans the trials whose fault follows a response: a restart between two steps, and a long outage for a job.
 
 Both take seconds, and one kind of job usually serves many requests. So each distinct call of a job gets its trials in
-only one request, and the most telling trials come first.
+only one request, and the trials that are most likely to find a weakness come first.
 """
 
 from __future__ import annotations
@@ -32,18 +32,21 @@ _RESTARTS: Final = (
     Restart(is_kill=False, job_state=JobState.RUNNING),
     Restart(is_kill=False, job_state=JobState.QUEUED),
 )
-"""The kinds of restart, in the order of their promise. Every deployment sends the stop signal."""
+"""The kinds of restart, the most promising first. A graceful stop is first, because every deployment causes one."""
 
 
 def sites(knowledge: Knowledge) -> dict[Site, JobCall | None]:
-    """Return the site of each job with its call, and that of each write after which a user's flow continues."""
+    """Return the sites of these trials.
+
+    The site of a job maps to the job's call. The site of a writing step after which the flow continues maps to None.
+    """
     jobs_by_site: dict[Site, JobCall | None] = {}
     known_calls: set[CallKey] = set()
     for profile in knowledge.working_profiles:
         if _precedes_step(profile):
             jobs_by_site[Site(profile.name)] = None
         for job in job_calls(profile, knowledge):
-            # A request that waits for a call says nothing about another one that does not.
+            # A call is known only once it is certainly a job's. One request may wait for it while another does not.
             if job.key not in known_calls:
                 jobs_by_site[Site(profile.name, job.example.proxy)] = job
             if job.is_certain:
@@ -52,7 +55,10 @@ def sites(knowledge: Knowledge) -> dict[Site, JobCall | None]:
 
 
 def job_calls(profile: RequestProfile, knowledge: Knowledge) -> list[JobCall]:
-    """Return the calls of a request's jobs that matter. Periodic calls count for the fullest step of each flow."""
+    """Return the calls of a request's jobs that are worth a trial.
+
+    The periodic HTTP calls of the idle service are assigned to one step of each flow, which `_fullest_step` chooses.
+    """
     jobs = [job for job in profile.job_calls if _matters(job, profile, knowledge)]
     if profile is _fullest_step(profile.flow, knowledge):
         dependencies = {job.example.proxy for job in jobs}
@@ -61,13 +67,16 @@ def job_calls(profile: RequestProfile, knowledge: Knowledge) -> list[JobCall]:
 
 
 def job_of(trial: Trial, knowledge: Knowledge) -> JobCall | None:
-    """Return the call at which a trial meets its job. The trial names only the dependency, which is more stable."""
+    """Return the job's call at which a trial injects its fault, or None if the trial has no job.
+
+    The trial itself names only the dependency, which varies less between scans than the call.
+    """
     jobs = job_calls(knowledge.profiles[trial.request], knowledge)
     return next((job for job in jobs if job.example.proxy == trial.dependency), None)
 
 
 def _matters(job: JobCall, profile: RequestProfile, knowledge: Knowledge) -> bool:
-    """Return whether a job makes an essential write, or asks another service, whose silence it may misread."""
+    """Return whether a job makes an essential write, or an HTTP read whose failure it may mistake for an answer."""
     asks_service = traits_of(job.example.protocol).is_http and not may_write(job.example)
     return asks_service or any(is_essential(write, profile, knowledge.classifier) for write in job.writes)
 
@@ -88,7 +97,10 @@ def _precedes_step(profile: RequestProfile) -> bool:
 
 
 def _fullest_step(flow: str | None, knowledge: Knowledge) -> RequestProfile | None:
-    """Return the write after which a flow has the most to lose: the last one before a read, other than a clean-up."""
+    """Return the writing step after which a flow has the most data to lose, or None if it has no such step.
+
+    This is the last one, and if possible one that a read follows. A DELETE is chosen only if there is no other.
+    """
     steps = [profile for profile in knowledge.working_profiles if profile.flow == flow and _precedes_step(profile)]
     return max(
         reversed(steps),
@@ -107,7 +119,7 @@ def waiting_call(profile: RequestProfile, knowledge: Knowledge) -> CallKey | Non
 
 
 def restarts(profile: RequestProfile, job: JobCall | None, knowledge: Knowledge) -> list[Trial]:
-    """Return the restarts after a request has done all of its work or, given a job, before that is done."""
+    """Return the restart trials of a request: after all of its work or, given a job, before that job is done."""
     job_states = {JobState.DONE} if job is None else {JobState.RUNNING}
     if job is not None and job in profile.job_calls and waiting_call(profile, knowledge) is not None:
         job_states.add(JobState.QUEUED)
@@ -130,7 +142,10 @@ def long_outage(profile: RequestProfile, job: JobCall) -> Trial:
 
 
 def first_round(profiles: Sequence[RequestProfile], knowledge: Knowledge) -> list[Trial]:
-    """Return one restart and one long outage for each flow of some requests. Those without a flow count as one."""
+    """Return one restart and one long outage for each flow of some requests.
+
+    All requests without a flow are treated as one flow.
+    """
     all_sites = sites(knowledge)
     trials = []
     for flow in dict.fromkeys(profile.flow for profile in profiles):
@@ -145,12 +160,15 @@ def first_round(profiles: Sequence[RequestProfile], knowledge: Knowledge) -> lis
 
 
 def _rank_of_job(job: JobCall) -> tuple[bool, bool]:
-    """Prefer a job that is certain, and then one whose dependency is down more often than a database."""
+    """Return a sort key that prefers certain jobs, and then dependencies other than databases, which rarely fail."""
     return (not job.is_certain, traits_of(job.example.protocol).is_database)
 
 
 def turn_of(trial: Trial, knowledge: Knowledge) -> int:
-    """Return the position of a trial among the others of this module. Those with equal ones take turns."""
+    """Return the sort key of a trial of this module.
+
+    Each request gets its trial with one key before any gets the next.
+    """
     if trial.restart is None:
         return 0
     profile = knowledge.profiles[trial.request]

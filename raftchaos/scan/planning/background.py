@@ -21,7 +21,7 @@ _SUBSCRIPTION_BY_CANCELLATION: Final = {
 _MAX_EARLY_CALLS: Final = 10_000
 """The number of calls that are kept from the start of the service, whose migrations may make many more."""
 _MIN_CYCLE_SECONDS: Final = 0.5
-"""This outlasts an immediate retry or reconnection."""
+"""The shortest wait for background calls. It is longer than an immediate retry or reconnection takes."""
 PERIOD_MARGIN: Final = 1.5
 """The multiple of its period within which a poller is expected, which allows for jitter."""
 
@@ -41,18 +41,21 @@ class BackgroundCall:
         return call_key(self.example)
 
     def is_repeated_by(self, call: Call) -> bool:
-        """Return whether a call is this one, and went no worse. A long poll stays pending, and a poller may get 404."""
+        """Return whether a call repeats this one, with no failure that the example did not have.
+
+        The outcome need not be a success: a long poll stays pending, and a poller may always get 404.
+        """
         failures = {CallOutcome.CONNECTION_LOST, CallOutcome.ERROR} - {self.example.outcome}
         return call_key(call) == self.key and call.outcome not in failures
 
 
 class BackgroundLog:
-    """Keeps the calls that matter beyond the trial in which they were made."""
+    """The subscriptions in force, and the early calls of possible pollers. Unlike a trace, it outlives each trial."""
 
     def __init__(self) -> None:
         self._subscriptions: dict[tuple[int, str], Call] = {}
         self.early_calls: dict[int, Call] = {}
-        """The first calls that may be those of a poller, by their IDs."""
+        """The first calls since the start that may come from a poller, by their IDs."""
 
     def update(self, calls: Iterable[Call], open_connections: Collection[int]) -> None:
         """Take calls into account that have started or changed."""
@@ -74,11 +77,14 @@ class BackgroundLog:
         return {call_key(call): call for call in self._subscriptions.values()}
 
     def waiting_calls(self, key: CallKey) -> list[Call]:
-        """Return the latest of some subscriptions or blocked calls on each connection that has one."""
+        """Return the subscription or blocked call with this key on each connection that has one."""
         return [call for call in self._subscriptions.values() if call_key(call) == key]
 
     def count_subscribers(self, key: CallKey) -> int:
-        """Return the number of connections with a subscription. Blocked calls come and go, so they count as one."""
+        """Return the number of connections with a subscription.
+
+        Blocked calls count as a single subscriber, because their number changes all the time.
+        """
         calls = (call for call in self._subscriptions.values() if call_key(call) == key)
         return len({call.name if call.outcome is CallOutcome.PENDING else call.connection for call in calls})
 
@@ -105,7 +111,8 @@ def _waits_for_messages(call: Call) -> bool:
 
 def may_poll(call: Call) -> bool:
     """Return whether a call would be background work if the idle service repeated it."""
-    return call.kind in DATA_KINDS  # A ping rightly ends with the pooled connection that it keeps alive.
+    # Pings are left out, because they rightly stop when their pooled connection is closed.
+    return call.kind in DATA_KINDS
 
 
 def periodic_calls(idle_calls: Iterable[Call], earlier_calls: Iterable[Call], end: float) -> list[BackgroundCall]:

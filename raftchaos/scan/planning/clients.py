@@ -22,7 +22,7 @@ from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.planning.knowledge import Knowledge
 
 _MAX_ATTEMPTS: Final = 3
-"""The number of requests that get a trial in turn, as long as its check can neither pass nor fail it."""
+"""The number of requests in which a client's trial is tried, one after the other, while its check stays undecided."""
 
 _Planner = Callable[[RequestProfile, DistinctCall, Knowledge], Iterable[Trial | Exemption]]
 
@@ -47,7 +47,7 @@ class ClientTrials:
     def select(
         self, check: str, plan: _Planner, profile: RequestProfile, call: DistinctCall
     ) -> list[Trial | Exemption]:
-        """Return a check's plan for a call, with `WHOLE_DEPENDENCY` in place of the trials that run at another."""
+        """Return a check's plan for a call, with `WHOLE_DEPENDENCY` in place of the trials that run at another call."""
         items: list[Trial | Exemption] = []
         for item in plan(profile, call, self._knowledge):
             if isinstance(item, Trial) and (kind := _kind_of(item, call)) and not self._is_for_request(item, profile):
@@ -62,8 +62,8 @@ class ClientTrials:
     def _is_for_request(self, trial: Trial, profile: RequestProfile) -> bool:
         """Return whether a call is held in this request, even if its client has had that trial in another.
 
-        Those of standalone requests overlap, and are cheap. And once a client is known to give up, each writing step
-        must show at its first call what it makes of that.
+        The held calls of standalone requests overlap, and so cost little time. And once a client is known to have a
+        timeout, each writing step must show how it handles a timeout of its first call.
         """
         if not trial.has_fault("blackhole") or trial.preparation is not Preparation.NONE:
             return False
@@ -78,19 +78,25 @@ class ClientTrials:
                 if isinstance(item, Trial) and _kind_of(item, call) == kind:
                     chosen.add(item.key)
                     if self._knowledge.needs_dropped_request(item) and item.key not in self._knowledge.past:
-                        continue  # It stays a gap, and the next request takes over.
+                        continue  # This trial cannot run and stays a gap, so the next request gets one too.
                     if (check, item.key) not in self._undecided or len(chosen) >= _MAX_ATTEMPTS:
                         return chosen
         return chosen
 
     def _clients_at(self, profile: RequestProfile, call: DistinctCall) -> Hashable:
-        """Return the dependency of a call and its clients, as far as known. A set-up may be that of any of them."""
+        """Return the dependency of a call, and the clients that may make the call.
+
+        The set-up of a connection may come from any client that the request uses at that dependency.
+        """
         calls = profile.calls_to(call.dependency) if call.is_setup else [call] if call.is_regular else []
         return call.dependency, frozenset(self._clients[profile.name, each.key] for each in calls)
 
 
 def _kind_of(trial: Trial, call: DistinctCall) -> Hashable | None:
-    """Return a value that is equal for trials that ask the same of a client, or None if this one tests a request."""
+    """Return a value that is equal for trials that test the same property of a client.
+
+    Return None if the trial tests the request rather than its client.
+    """
     kind = (trial.procedure, call.occurrence, trial.dependencies, *(fault.type for fault in trial.faults))
     if trial.call and trial.preparation is Preparation.RESTART:
         # Each load of data may fill a cache of its own. The statements without a table only initialize a driver.
@@ -102,13 +108,17 @@ def _kind_of(trial: Trial, call: DistinctCall) -> Hashable | None:
     if trial.procedure is ProcedureName.REPLY_LATE and not (is_within_transaction and trial.call == call.name):
         return None  # Whether a repetition does harm depends on the commit point.
     if trial.has_fault("blackhole") and trial.call and not (trial.is_repetition or trial.is_optional):
-        # An HTTP client takes a timeout with each call.
+        # Each call of an HTTP client may have its own timeout.
         return kind, trial.call if traits_of(call.protocol).is_http else None
     return kind if trial.procedure is ProcedureName.KEEP_SENDING else None
 
 
 def _rank(site: tuple[RequestProfile, DistinctCall]) -> tuple[bool, ...]:
-    """Prefer a call for which a real request waits, then the cheap requests, and then the calls that risk the most."""
+    """Return a sort key for the calls at which a client may get its trial.
+
+    Calls that a response waits for come first, other than those of health checks. Among them, standalone requests are
+    preferred as the cheapest, and then writes, which risk the most.
+    """
     profile, call = site
     return (
         call.is_regular and call.example.started_at > profile.last_responded_at,
@@ -121,7 +131,10 @@ def _rank(site: tuple[RequestProfile, DistinctCall]) -> tuple[bool, ...]:
 
 
 def _find_clients(profiles: Iterable[RequestProfile]) -> dict[tuple[str, CallKey], Hashable]:
-    """Return a label of the client for each regular call of each request, by union-find over its links."""
+    """Return a label of the client for each regular call of each request.
+
+    Calls that have shared a connection get the same label (union-find).
+    """
     parents: dict[Hashable, Hashable] = {}
 
     def root(node: Hashable) -> Hashable:

@@ -38,8 +38,8 @@ def counted_site_of_exemption(site: Site, exemption: Exemption, profile: Request
                 return _commit_point(profile, transaction)
         call = profile.all_calls.get((site.dependency, site.call))
         if exemption is Gap.UNATTRIBUTED_CALL and not transactions and call is not None and may_write(call.example):
-            return CountedSite(SiteKind.COMMIT_POINT, site)  # Background work hides all that the request stores.
-    if exemption is Gap.IRREGULAR_STEP and profile is None:  # It writes, and is no further copy of another step.
+            return CountedSite(SiteKind.COMMIT_POINT, site)  # The request's writes all look like background work.
+    if exemption is Gap.IRREGULAR_STEP and profile is None:  # The step writes, and does not merely repeat another step.
         return CountedSite(SiteKind.COMMIT_POINT, site)
     if exemption in (Gap.UNREADABLE_PROTOCOL, Gap.ENCRYPTED):
         return CountedSite(SiteKind.DEPENDENCY, Site(dependency=site.dependency))

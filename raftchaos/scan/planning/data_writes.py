@@ -1,8 +1,8 @@
-"""Finds the writes by which a request does its work, and the call before which a race is most likely to disturb it.
+"""Finds the writes that do the work of a request, and the best call at which to hold it for a race.
 
 Most races are of one kind: a request reads a row, decides on it, and then changes it, while another request does the
-same in between. So the first request should wait after that read, and before it has taken any lock. The writes that
-only accompany the work, such as that of a token's last use, often come earlier and say nothing about it.
+same in between. So the first request should wait after that read, and before it has taken any lock. Incidental writes,
+such as the update of a token's last use, often come earlier and are no guide to that place.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ from raftchaos.scan.model.transactions import Transaction, may_write, returns_da
 from raftchaos.scan.planning.knowledge import Knowledge
 
 _MIN_STEPS_FOR_ROUTINE: Final = 4
-"""Two or three steps may well make the same change that matters, such as an increment of one balance."""
+"""The number of steps that must all make the same write before it counts as incidental.
+
+Two or three steps may well make the same change that matters, such as an increment of one balance.
+"""
 _RELATIVE_KINDS: Final = (ValueKind.INCREMENT, ValueKind.DECREMENT)
 
 
@@ -60,9 +63,9 @@ def _content_without_times(write: Call) -> list[object]:
 def best_hold_point(points: Sequence[Call], calls: Sequence[Call], data_writes: Sequence[Call]) -> Call:
     """Return the call at which a race is most likely to show a weakness.
 
-    That is the one which precedes the deciding write: the first that replaces a row which the request has read or,
-    without any, the first that adds to a table which it has read. If no write depends on a read, it is the first write
-    of data.
+    This is the call before the deciding write. The deciding write is the first that replaces a row which the request
+    has read or, if there is none, the first that adds to a table which it has read. If no write depends on a read, the
+    request is held at its first write of data.
 
     Args:
         points: The calls at which the request can be held, in order. There is at least one.
@@ -88,7 +91,10 @@ def best_hold_point(points: Sequence[Call], calls: Sequence[Call], data_writes: 
 
 
 def _replaces_row(write: Call) -> bool:
-    """Return whether a write deletes or sets what is there. The server computes an increment without any read."""
+    """Return whether a write deletes a row or overwrites a value.
+
+    Increments do not count, because the server computes them without any read by the service.
+    """
     for change in write.changes:
         sets_value = any(assignment.kind not in _RELATIVE_KINDS for assignment in change.assignments)
         if change.operation is WriteOperation.DELETE or (change.operation is not WriteOperation.INSERT and sets_value):
@@ -105,6 +111,6 @@ def _last_read_before(write: Call, calls: Sequence[Call]) -> Call | None:
 
 
 def _point_before_locks(points: Sequence[Call], transaction: Transaction) -> Call:
-    """Return the first of some points that takes a lock or belongs to a transaction, or else the last one."""
+    """Return the first hold point that takes a lock or belongs to `transaction`, or else the last hold point."""
     own_ids = {call.id for call in transaction.calls}
     return next((point for point in points if point.takes_lock or point.id in own_ids), points[-1])

@@ -19,12 +19,22 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.sqlite import is_sqlite
 
 SWEEP_FACTOR: Final = 6.0
-"""The multiple of the recovery time that a reproduction waits in addition. By default, it spans a timer of a minute."""
+"""The multiple of the recovery time that a reproduction waits in addition.
+
+With the default settings, the wait covers a retry timer of one minute.
+"""
 _READINESS_NAMES: Final = frozenset({"ready", "readyz", "readiness"})
 _HEALTH_NAMES: Final = frozenset({"health", "healthz", "healthcheck"})
-"""Only its name shows what an endpoint is for. These stand for liveness if there is one for readiness, too."""
+"""The last path segments of health endpoints.
+
+Such an endpoint is taken for a liveness probe if the service also has a readiness endpoint, and for its readiness probe
+otherwise.
+"""
 _MAX_HOLD_SECONDS: Final = 0.5
-"""Even a JVM on a busy machine ends within this time, unless it waits for its requests."""
+"""The longest time for which a call is held while the service is stopped.
+
+Even a JVM on a busy machine exits within this time, unless it waits for its requests.
+"""
 
 _REQUIRED_BUT_NOT_PROBED: Final = NotTested(
     "required_but_not_probed",
@@ -39,7 +49,7 @@ _NO_CALL_TO_HOLD: Final = NotTested("no_call_to_hold", "add a request that calls
 
 
 def plan_trials(knowledge: Knowledge, dependencies: Sequence[str]) -> dict[Site, DeploymentTrial | Exemption]:
-    """Return the trial of each site in order, or the reason why it has none."""
+    """Return the trial for each site of a deployment, in the order of running, or the reason why the site has none."""
     profiles = knowledge.working_profiles
     if not profiles:
         return {}
@@ -82,7 +92,7 @@ def _named(profiles: Sequence[RequestProfile], names: Collection[str]) -> list[R
 
 
 def is_health_check(profile: RequestProfile) -> bool:
-    """Return whether a request reports on the service, rather than doing its work."""
+    """Return whether a request is a health or readiness endpoint, judging by its path."""
     return bool(_named([profile], _READINESS_NAMES | _HEALTH_NAMES))
 
 
@@ -108,8 +118,8 @@ def _criticality(profile: RequestProfile, dependency: str, knowledge: Knowledge)
 def overall_criticality(dependency: str, knowledge: Knowledge) -> Criticality:
     """Return whether a dependency is required or optional for the whole service, or else `Criticality.UNKNOWN`.
 
-    A service that loses one of its providers is still of use. So all requests that call anything must require the
-    dependency or, if it is a database, all that call it.
+    A service that loses one of several external APIs is still of use. So a dependency is required only if all requests
+    that call anything require it. For a database, it is enough that all requests which call the database require it.
     """
     profiles = _working_requests(knowledge)
     criticalities = {_criticality(profile, dependency, knowledge) for profile in profiles}

@@ -1,8 +1,8 @@
 """Tells the outside writes of a request from other writes of the same name, by where they go.
 
-All mails have one name, and so have all jobs of a protocol. A write is therefore a usual one only if it goes where the
-request's writes of that name go without faults. Recipients that are new in each run are `OWN_ADDRESS` in all of them.
-If the destinations vary in any other way, as with an ID in a path, the name alone counts.
+All mails have the same call name, and so have all jobs of a protocol. A write is therefore a usual one only if it goes
+where the request's writes of that name go without faults. Recipients that are new in each run are `OWN_ADDRESS` in all
+of them. If the destinations vary in any other way, as with an ID in a path, the name alone counts.
 
 An *alert* tells the operators of an error. It is no effect of the request, no record of it, and undoes nothing:
 
@@ -31,7 +31,7 @@ from raftchaos.scan.model.profiles import CallKey, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 
 OWN_ADDRESS: Final = "own"
-"""Replaces the hash of an address that is new in a run, and that the run has sent or received."""
+"""The placeholder for the digest of a mail address that is new in a run, and that the run has sent or received."""
 _ELSEWHERE: Final = " (elsewhere)"
 
 
@@ -53,7 +53,7 @@ class Destinations:
         }
 
     def note_control(self, request: str, calls: Iterable[Call]) -> None:
-        """Stop relying on the destinations that a further send without faults has shown to vary."""
+        """Update the usual destinations after a control, and forget those that it has shown to vary."""
         usual = self._usual.get(request, {})
         for key, destinations in _destinations_of(calls).items():
             if key in usual and destinations - {OWN_ADDRESS} <= usual[key]:
@@ -62,14 +62,14 @@ class Destinations:
                 usual.pop(key, None)
 
     def note_trial(self, history: History, profile: RequestProfile) -> None:
-        """Learn the HTTP calls that a request makes when it has failed without any effect."""
+        """Record as alerts the HTTP writes that a request has made after failing without any effect."""
         effects = Effects.of(history)
         has_effect = effects.unknown or not all(self._is_unusual(write, profile) for write in effects.stored)
         if history.has_failed and not has_effect:
             self._alerts.update(call_key(write) for write in effects.stored if _may_be_http_alert(write, profile))
 
     def attribute(self, history: History, profile: RequestProfile) -> History:
-        """Return a history without its alerts, in which the writes to unusual destinations have names of their own."""
+        """Return a history without its alerts, in which a write to an unusual destination has a suffix on its name."""
         unusual_ids = {call.id for call in history.trace or history.calls if self._is_unusual(call, profile)}
         if not unusual_ids:
             return history
@@ -89,16 +89,16 @@ class Destinations:
         return replace(history, calls=attributed(history.calls), trace=attributed(history.trace))
 
     def goes_elsewhere(self, call: Call, profile: RequestProfile) -> bool:
-        """Return whether a mail, by SMTP or HTTP, goes neither to its usual recipients, nor to the run's user.
+        """Return whether a mail, sent by SMTP or HTTP, goes neither to its usual recipients nor to the run's user.
 
-        A job is no alert if it goes to another queue, such as one of a lower priority.
+        Jobs are excluded. A job in another queue, such as one of a lower priority, is no alert.
         """
         is_to_others = call.is_message and not is_job(call) and OWN_ADDRESS not in call.destinations
         return is_to_others and self._is_unusual(call, profile)
 
     def _is_unusual(self, call: Call, profile: RequestProfile) -> bool:
         """Return whether a call is an outside write that the request does not make without faults."""
-        # A fault may have cut a call off before its recipient.
+        # A fault may have interrupted the call before it named its recipient.
         if not call.destinations or call.fault_ids:
             return False
         key = call_key(call)

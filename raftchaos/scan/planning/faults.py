@@ -1,8 +1,8 @@
 """The trials that checks choose from. Checks that choose the same trial share it.
 
-A fault selects calls by their name, so a background call can take it. The trace shows which call was affected, and the
-trial is repeated if it was not the request's. All Redis scripts share the name `EVALSHA`, so a fault that is meant for
-a job may meet the script of a worker.
+A fault selects calls by their name, so it may hit a background call instead of the request's. The trace shows which
+call was affected, and the trial is then repeated. All Redis scripts share the name `EVALSHA`, so a fault that is meant
+for the enqueuing of a job may hit the script of a worker.
 """
 
 from __future__ import annotations
@@ -22,13 +22,19 @@ from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Tria
 from raftchaos.scan.planning.sqlite import is_sqlite, with_transaction
 
 MAX_CALLS_PER_NAME: Final = 5
-"""More calls of one name usually come from a loop. Only some of them are tried, so their case cannot pass."""
+"""The number of calls with the same name up to which each gets its own trial.
+
+More usually come from a loop. Only some of those are tried, so their case cannot pass.
+"""
 CONCURRENT_REQUESTS: Final = 12
 """The number of requests that saturate a service. It fills the common pools of up to ten."""
 MIN_REFUSALS: Final = 3
-"""The number of errors on one connection which shows that the service keeps it."""
+"""The number of error replies on one connection after which the service is assumed never to replace it."""
 _OVERLAP_DELAY_MS: Final = 30
-"""It is longer than a service takes to accept a dozen requests, and shorter than the usual timeouts of caches."""
+"""The delay that makes the calls of concurrent requests overlap.
+
+It is longer than a service takes to accept a dozen requests, and shorter than the usual timeouts of caches.
+"""
 _PREPARATIONS: Final = {
     Occurrence.ON_NEW_CONNECTION: Preparation.RECONNECT,
     Occurrence.AFTER_START: Preparation.RESTART,
@@ -51,7 +57,8 @@ def trial_at(profile: RequestProfile, call: DistinctCall, fault: TrialFault, imp
 def fault_at(call: DistinctCall, fault_type: str, parameters: dict[str, Any], **selector: int | str) -> TrialFault:
     """Return a fault that selects the calls with the name of `call`. `selector` adds `number`, `count` or `after`.
 
-    If a poller commits too, `number` counts only the request's commits, and is translated into the call before one.
+    If a poller commits too, `number` counts only the request's commits. The fault then selects a commit by the name of
+    the call before it.
     """
     if call.previous_names and "after" not in selector:
         names = call.previous_names[: int(selector.pop("number", 1))]
@@ -104,7 +111,7 @@ def resets(profile: RequestProfile, call: DistinctCall) -> list[Trial | Gap]:
 def held_calls(profile: RequestProfile, call: DistinctCall) -> list[Trial | Gap]:
     """Return the trials in which a call gets no reply. For a connect, the server accepts and then stays silent."""
     if call.kind is CallKind.CONNECT:
-        # Such a server holds the first step of the handshake, so the two share their trial.
+        # A silent server holds the first step of the handshake, so the connect and that step share one trial.
         steps = (step for step in profile.other_calls if step.kind is CallKind.HANDSHAKE)
         call = next((step for step in steps if step.dependency == call.dependency), call)
     if call.occurrence is not Occurrence.ALWAYS:

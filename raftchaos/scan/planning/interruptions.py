@@ -19,7 +19,10 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 
 _MAX_RELAY_REQUESTS: Final = 3
-"""A request that gives the relay no work costs a whole timeout."""
+"""The number of requests that are tried for each dependency of an outbox relay.
+
+Each request that gives the relay no work costs a whole timeout.
+"""
 
 
 def transactions_at(profile: RequestProfile, call: DistinctCall) -> list[Transaction] | Exemption:
@@ -49,7 +52,9 @@ def at_each_statement(
 
 
 def _is_lost_reply_like_reset(statement: Call) -> bool:
-    """Return whether neither side can tell the two apart: at a read, or where the server rolls the statement back.
+    """Return whether a lost reply has the same effect as a reset, so that it needs no trial of its own.
+
+    This holds for a read, and for a statement that the server rolls back when the connection ends.
 
     Redis only queues the commands of a transaction. If EXEC has been sent along with one, the loss of that command's
     reply is like the loss of EXEC's, which has a trial of its own.
@@ -92,7 +97,7 @@ def read_back(failure: Trial, readers: tuple[str, ...]) -> Trial:
 
 
 def conditional_trials(profile: RequestProfile, key: CallKey, knowledge: Knowledge) -> list[Trial]:
-    """Return the trials at a call that are planned only after a simpler one, or only in some order of calls."""
+    """Return the trials at a call that a scan plans only after a simpler trial, or only for some orders of calls."""
     statements = [call for call in profile.last_calls if call_key(call) == key]
     if not statements:
         return []
@@ -122,7 +127,7 @@ def relay_outages(knowledge: Knowledge) -> Iterator[Trial]:
 
 
 def has_no_timeout_to_exceed(trial: Trial, knowledge: Knowledge) -> bool:
-    """Return whether a reply is meant to be late, but earlier requests have waited for the dependency without limit."""
+    """Return whether a late-reply trial is pointless, because earlier trials have shown no timeout at its call."""
     if trial.procedure is not ProcedureName.REPLY_LATE:
         return False
     if may_outlive_transaction(knowledge.profiles[trial.request], trial.dependency, knowledge):
@@ -135,7 +140,8 @@ def has_no_timeout_to_exceed(trial: Trial, knowledge: Knowledge) -> bool:
 def may_outlive_transaction(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> bool:
     """Return whether held calls suggest that a request continues after its transaction has timed out.
 
-    A standalone request has had its own held calls. For a step, it is enough that any transaction has timed out.
+    A standalone request is judged by its own held calls. For a step, it is enough that a transaction of any request has
+    timed out.
     """
     held = [past for past in knowledge.held_call_trials if past.trial.dependency == dependency]
     if profile.is_concurrent:
@@ -144,7 +150,10 @@ def may_outlive_transaction(profile: RequestProfile, dependency: str, knowledge:
 
 
 def _statements(transaction: Transaction, call: DistinctCall) -> list[Call]:
-    """Return the statements with the name of a call, from the first at which there is something to lose."""
+    """Return the statements of a transaction that have the name of a call.
+
+    Statements before the first write are left out, unless the transaction begins with Redis's WATCH.
+    """
     first = transaction.calls[0] if transaction.is_guarded else transaction.writes[0]
     if call.kind is CallKind.CONTROL:
         return []

@@ -1,6 +1,7 @@
 """The calls of a request that are not regular: setting up connections, filling caches, and falling back.
 
-A warm service hides them, yet they are what it depends on after an outage. Each is recorded with its `Occurrence`.
+A warm service does not make these calls, yet it depends on them after an outage. Each is recorded with its
+`Occurrence`.
 
 | occurrence        | how it is learned                                | how a trial reaches it                     |
 |-------------------|--------------------------------------------------|--------------------------------------------|
@@ -117,7 +118,10 @@ def with_fallback_calls(profile: RequestProfile, history: History) -> RequestPro
 def _setup_calls(
     profile: RequestProfile, samples: Sequence[Sample], handshakes: Sequence[Call], background: Background
 ) -> list[DistinctCall]:
-    """Return the connects and handshakes. Each server has a connect, even if that preceded the scan."""
+    """Return the connects and the handshakes of a request.
+
+    Each server gets a connect, even if its connections were opened before the scan.
+    """
     servers = dict.fromkeys(call.dependency for call in profile.calls if call.protocol is not CallProtocol.SQLITE)
     steps = [_connect_to(dependency) for dependency in servers]
     connections = {(call.dependency, number) for call in profile.calls for number in call.connections}

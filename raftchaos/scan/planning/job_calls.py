@@ -19,7 +19,10 @@ from raftchaos.scan.model.profiles import Background, JobCall, RequestProfile, S
 from raftchaos.scan.model.transactions import DATA_KINDS
 
 _PROTOCOLS_WITHOUT_TRIALS: Final = (CallProtocol.REDIS, CallProtocol.AMQP, CallProtocol.SQLITE)
-"""A worker's calls to its broker are not its job's, and a file has no outage."""
+"""The protocols whose calls never count as those of a job.
+
+A worker's calls to its broker only fetch and acknowledge jobs, and a SQLite file cannot have an outage.
+"""
 
 
 def with_job_calls(profile: RequestProfile, samples: Sequence[Sample], background: Background) -> RequestProfile:
@@ -47,7 +50,7 @@ def _candidates_in(sample: Sample, background: Background) -> Iterator[JobCall]:
         # A quick worker begins before the response in only some runs, which must not move the trial to a later call.
         is_certain = call in late_calls or (may_be_of_worker and call.connection in late_connections)
         if is_certain or may_be_of_worker or is_outside_write(call):
-            # A fault selects by name, and a ping such as SELECT 1 may have that of a query.
+            # A fault selects calls by name, and a ping such as SELECT 1 may have the same name as a query.
             calls_of_name = [other for other in all_calls if call_key(other) == call_key(call)]
             early_calls = (other for other in calls_of_name if other.started_at <= sample.responded_at)
             yield JobCall(

@@ -64,11 +64,11 @@ class PastTrial:
     """The usual writes that became permanent, if the request failed before it had made all of them."""
     has_service_exited: bool = False
     has_expired_transaction: bool = False
-    """Whether the service has rolled back the transaction of a held call once that was released."""
+    """Whether the service has rolled back the transaction of a held call after the call's release."""
     has_doubtful_transaction: bool = False
-    """Whether the request may then have continued as if it had not."""
+    """Whether the request may have continued after that rollback as if the transaction were still open."""
     fails_if_locked: bool = False
-    """Whether it has held a SQLite transaction that does not wait for the write lock."""
+    """Whether the trial has held a SQLite transaction that fails, rather than waits, if the write lock is taken."""
 
 
 @dataclass
@@ -122,42 +122,48 @@ class Knowledge:
         """Return whether a trial can no longer run, because the service refuses one of the requests that it sends."""
         if not self.dropped_requests:
             return False
-        if trial.procedure is ProcedureName.IDLE:  # It sends whichever requests are left.
+        if trial.procedure is ProcedureName.IDLE:  # An idle trial sends whichever requests are left.
             return not self.available_profiles
         names = set(trial.requests)
         flow = self.profiles[trial.request].flow
         if flow is not None and (
             trial.is_repetition or trial.pair is not None
-        ):  # Even a standalone copy needs it then.
+        ):  # These trials run the whole flow, even for a step that has a standalone copy.
             names.update(profile.name for profile in self.working_profiles if profile.flow == flow)
         return not names.isdisjoint(self.dropped_requests)
 
     @cached_property
     def classifier(self) -> Classifier:
-        """Tells the writes of data from those of logs and the like."""
+        """The classifier that tells writes of data from those of logs and the like."""
         return Classifier.of(self.working_profiles, self.background, self.settings.tables)
 
     @cached_property
     def data_writes_by_step(self) -> dict[str, list[Call]]:
-        """A cache that the planner of pairs fills. Like the classifier, it lasts until any profile changes."""
+        """The writes of data of each step, which `pairs` caches here.
+
+        The cache is dropped whenever a profile changes.
+        """
         return {}
 
     @cached_property
     def baselines(self) -> dict[str, CopyBaseline]:
         """The serial runs of each request that has been repeated, by its name.
 
-        A request that is learned later may show what a table is for, so they always have the latest classifier.
+        A request that is learned later may show what a table is for, so the baselines always get the latest classifier.
         """
         for name, baseline in self._baselines.items():
             self._baselines[name] = replace(baseline, classifier=self.classifier)
         return self._baselines
 
     def with_overrides(self, overrides: TableOverrides) -> Knowledge:
-        """Return a view for judging a trial as if the user had named other tables. Do not change it."""
+        """Return a copy of the knowledge with other table overrides, for judging a trial.
+
+        The copy shares its contents with the original, and must not be changed.
+        """
         return replace(self, settings=replace(self.settings, tables=overrides), _baselines=dict(self._baselines))
 
     def observe(self, observation: Observation) -> None:
-        """Derive what follows from an observation, and add it."""
+        """Update the knowledge with an observation."""
         if self.on_observation is not None:
             self.on_observation(observation)
         match observation:
@@ -197,11 +203,11 @@ class Knowledge:
     def attributed(self, history: History) -> History:
         """Return a history as the checks see it.
 
-        It has its repair and no alerts, and the writes to other destinations are renamed.
+        The repair by later steps is added, alerts are removed, and the writes to unusual destinations are renamed.
         """
         if self._repairs:
             history = replace(history, repair=self._repairs.get(result_of(history, self.profiles)))
-        if history.trial.pair is not None:  # Two requests write to the destinations of both.
+        if history.trial.pair is not None:  # The usual destinations of one request do not apply to a pair.
             return history
         return self._destinations.attribute(history, self.profiles[history.trial.request])
 
@@ -216,11 +222,14 @@ class Knowledge:
         )
 
     def rows_of_send(self, history: History) -> SingleSendRows:
-        """Return the rows of a trial that has sent its request once, beside those of the normal sends."""
+        """Return the rows that a trial with a single send has changed, for comparison with the normal sends."""
         return SingleSendRows(history, self.profiles[history.trial.request], self.classifier, self.background)
 
     def possible_work(self, calls: Iterable[Call], request: str) -> list[Call]:
-        """Return the calls that may be the work of a request. A failing job may send an alert in place of its mail."""
+        """Return the calls that may be the work of a request, which are all but the mails to unusual recipients.
+
+        A failing job may send an alert in place of its usual mail.
+        """
         profile = self.profiles[request]
         return [call for call in calls if not self._destinations.goes_elsewhere(call, profile)]
 
@@ -250,7 +259,7 @@ class Knowledge:
             baseline.runs.append(baseline.result_of(self.attributed(history)))
 
     def _note_optional_writes(self, history: History) -> None:
-        """Add the writes without which a request has succeeded to its baseline."""
+        """Mark as optional in the baseline the writes without which a request has still succeeded."""
         if history.trial.has_fault("reset_peer") and is_accepted(history.outcome):
             baseline = self.baselines[history.trial.request]
             baseline.optional.update(anomaly.quantity for anomaly in Comparison(history, baseline).missing())
@@ -273,7 +282,7 @@ class Knowledge:
         return self._independent_profiles[dependency]
 
     def sent_with(self, profile: RequestProfile) -> list[RequestProfile]:
-        """Return the requests that one send of a request takes: for a step, all steps of its flow."""
+        """Return the requests that must be sent to send one request: itself or, for a step, all steps of its flow."""
         if profile.kind is not RequestKind.STEP:
             return [profile]
         steps = (other for other in self.working_profiles if other.kind is RequestKind.STEP)
@@ -297,7 +306,7 @@ class Knowledge:
         own_keys = {call.key for call in profile.calls if call.is_regular} - queue_bookkeeping(profile)
         past = PastTrial(
             trial=history.trial,
-            # A response that has needed the release shows no timeout.
+            # A response that came only after the call's release is no sign of a timeout.
             outcome=history.outcome if history.released_at is None else Outcome(OutcomeKind.NO_RESPONSE),
             seconds=history.seconds,
             affected_calls=len(history.affected_calls),
@@ -331,7 +340,10 @@ class Knowledge:
         return [call for call in calls if call.example.proxy == dependency and call.period_seconds != math.inf]
 
     def needs(self, request: str, call: Call, fault_type: str | None = None) -> bool:
-        """Return whether a fault at a call, of any type or of one, has made a request fail. It is not best effort."""
+        """Return whether a fault at a call has made a request fail, so that the call is not best effort.
+
+        With `fault_type`, only faults of that type count.
+        """
         trials = self.past_trials(request, call.proxy)
         trials = [past for past in trials if fault_type is None or past.trial.has_fault(fault_type)]
         # Even a best-effort call makes its request wait if it gets no reply.

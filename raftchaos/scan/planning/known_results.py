@@ -28,9 +28,12 @@ from raftchaos.scan.model.trials import Preparation, ProcedureName, Trial
 from raftchaos.scan.planning.paths import selected_calls
 
 _MAX_CALLS: Final = 200_000
-"""The number of calls in all histories that are kept, which take about 80 MB."""
+"""The limit on the calls in all kept histories. This many take about 80 MB."""
 _LOCK_HANDOVER_SECONDS: Final = 0.25
-"""A call that has waited for a lock ends within this time after the commit. One that is only slow ends at any time."""
+"""The time after a commit within which a call ends if it has waited for that transaction's lock.
+
+A call that is merely slow ends at a time that is unrelated to the commit.
+"""
 
 
 class KnownResults:
@@ -39,7 +42,7 @@ class KnownResults:
     def __init__(self) -> None:
         self._histories: defaultdict[bytes, list[History]] = defaultdict(list)
         self._cut_transactions: defaultdict[tuple[str, str], list[History]] = defaultdict(list)
-        """For each request and dependency, those of the histories in which a reset has cut off a Redis transaction."""
+        """The histories in which a reset has cut off a Redis transaction, by request and dependency."""
         self._call_count = 0
 
     def remember(self, history: History) -> None:
@@ -54,7 +57,7 @@ class KnownResults:
                 self._cut_transactions[history.trial.request, history.trial.dependency].append(history)
 
     def forget(self, trial: Trial) -> None:
-        """Drop the history of a trial that has done damage after all, and those of the similar ones."""
+        """Drop the histories of a trial and of similar trials, as when the trial turns out to have done damage."""
         if (key := _key_without_position(trial)) is not None:
             self._histories.pop(key, None)
             self._cut_transactions.pop((trial.request, trial.dependency), None)
@@ -104,7 +107,7 @@ def _cut_off_calls(history: History) -> list[Call]:
 
 
 def _with_fault_at(target: Call, history: History) -> History:
-    """Return a history in which another call has met the only fault, since the checks look for it at their own call."""
+    """Return a history whose only fault is attributed to `target`, where the checks of another trial expect it."""
     fault_ids = next(call.fault_ids for call in history.trace if call.fault_ids)
 
     def moved(calls: Iterable[Call]) -> tuple[Call, ...]:
@@ -120,10 +123,11 @@ def _selects_same_calls(trial: Trial, history: History) -> bool:
 
 
 def _meets_same_lock(trial: Trial, history: History) -> bool:
-    """Return whether a race only holds the first copy elsewhere under a lock for which the second has waited.
+    """Return whether a race would repeat an earlier one, because the second copy would wait for the same lock.
 
-    The second copy must not have stored anything by then, and the first must do nothing between the two places that the
-    second could meet.
+    The two races then differ only in where the first copy is held while it has that lock. The second copy must not have
+    stored anything before it waits. Between the two hold points, the first copy must do nothing that the second could
+    see.
     """
     assert history.hold is not None, "the race has taken effect"
     released_at = history.hold.released_at
@@ -154,7 +158,10 @@ def _claims(calls: Iterable[Call]) -> set[tuple[str, str]]:
 
 
 def _key_without_position(trial: Trial) -> bytes | None:
-    """Return a value that is equal for plain sends, and for races, that differ in no more than the selected calls."""
+    """Return a value that is equal for trials that differ only in the calls that their fault selects.
+
+    Return None unless the trial is a race, or a plain send with a single fault.
+    """
     if trial.procedure is ProcedureName.RACE:
         return pack((trial.request, trial.dependency))
     is_plain = trial.procedure is ProcedureName.SEND and trial.preparation is Preparation.NONE and not trial.context

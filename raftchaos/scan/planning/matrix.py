@@ -33,7 +33,7 @@ def plan(profile: RequestProfile, knowledge: Knowledge) -> list[Trial]:
 def criticalities(
     profile: RequestProfile, dependencies: Sequence[str], knowledge: Knowledge
 ) -> tuple[DependencyCriticality, ...]:
-    """Return a request's row of the matrix."""
+    """Return how much a request needs each of the dependencies, which is its row of the matrix."""
     outages = _past_outages(profile, knowledge)
     return tuple(
         _criticality(profile, dependency, outages.get((dependency,)), knowledge) for dependency in dependencies

@@ -91,4 +91,4 @@ Observation = (
     | LaterSteps
     | History
 )
-"""Anything that changes the knowledge of a scan. A `History` is that of a trial which has taken effect."""
+"""Anything that changes the knowledge of a scan. A `History` here is always of a trial that has taken effect."""

@@ -1,7 +1,8 @@
 """Estimates how long the pending trials of a scan will take.
 
 Each trial has a first guess, which is multiplied by the ratio of measured to guessed time among the finished trials of
-its kind (a ratio estimator). One whose result was known counts with no time. Confirming findings is not included.
+its kind (a ratio estimator). A trial that has reused an earlier result counts as taking no time. Confirming findings is
+not included.
 """
 
 from __future__ import annotations
@@ -21,11 +22,14 @@ _TrialT = TypeVar("_TrialT", bound=AnyTrial)
 _SEND_OVERHEAD_SECONDS: Final = 0.08
 """The time for switching faults and reading the trace."""
 _SENDS_WHEN_ALONE: Final = 3
-"""A trial that runs alone has a health check before it and after it."""
+"""The number of sends for a trial that runs alone: its own, and a health check before and after it."""
 _SLOW_SECONDS: Final = 1.0
-"""Only a slower trial is worth the time to find out whether it will be skipped."""
+"""The estimated duration above which it is worth finding out whether a trial will be skipped."""
 _OUTLIER_FACTOR: Final = 10.0
-"""A trial counts with at most this multiple of its expected time. More is spent on damage that an earlier one did."""
+"""The multiple of its expected time at which a trial's measured time is capped.
+
+Any more is usually spent on damage that an earlier trial has done.
+"""
 _LASTING_FAILURES_RUN: Final = 0.1
 """The share of lasting failures that need a run. Most have the result of a single failure."""
 

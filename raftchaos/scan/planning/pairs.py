@@ -36,7 +36,10 @@ from raftchaos.scan.planning.sqlite import is_sqlite, with_transaction
 
 CHECK_NAME: Final = "race_condition.pair"
 _MAX_HELD_WRITES: Final = 3
-"""A request is held before its first writes and before its last one. Between those, a race finds little that is new."""
+"""The number of writes at which a request of a pair is held: its first ones, and its last.
+
+A race at the writes in between finds little that is new.
+"""
 _NO_PAIR: Final = NotApplicable("no_pair", "no other request of a flow is tried beside this call")
 ID_AT_RISK: Final = NotTested(
     "id_at_risk",
@@ -112,7 +115,7 @@ def differs_from_serial_runs(history: History, knowledge: Knowledge) -> bool:
 
 
 def pairs_from(profile: RequestProfile, knowledge: Knowledge) -> dict[Pair, Call]:
-    """Return the pairs whose earlier step this is, each with a call of that step to which it is due."""
+    """Return the pairs that begin with a step, each with the call of that step under which its trials are planned."""
     writes = _data_writes(profile, knowledge)
     if not writes:
         return {}
@@ -143,9 +146,12 @@ def _sets_shared_number(write: Call, profile: RequestProfile) -> bool:
 
 
 def _neighbors_of(profile: RequestProfile, knowledge: Knowledge) -> Iterator[RequestProfile]:
-    """Yield the next writing step and, if that stores nothing unless it comes first, the next one that stores data.
+    """Yield the later steps with which a step is paired.
 
-    Leave out one that needs the response to this step, or follows a list from which the flow may take its new row.
+    These are the next writing step and, if that one stores no data in a clean run, the next step that does.
+
+    A step is left out if it needs the response to this one. The search ends at a read from which the flow may take the
+    row that this step inserts.
     """
     inserts = [write for write in _data_writes(profile, knowledge) if _may_add_row(write)]
     following = _steps_after(profile, knowledge)
@@ -156,7 +162,7 @@ def _neighbors_of(profile: RequestProfile, knowledge: Knowledge) -> Iterator[Req
         stores_data = bool(_data_writes(step, knowledge))
         if (stores_data or step is next_writer) and profile.name not in step.needed_steps:
             yield step
-        # While the step is kept back, a list lacks its new row. The flow might then work on one that is not its own.
+        # While this step is kept back, a listing lacks its new row. The flow might then pick a row that is not its own.
         is_needed = any(step.name in later.needed_steps for later in following)
         if stores_data or (is_needed and _reads_of(step.last_calls, inserts)):
             return
@@ -170,7 +176,8 @@ def _steps_after(profile: RequestProfile, knowledge: Knowledge) -> list[RequestP
 def _is_id_at_risk(profile: RequestProfile, knowledge: Knowledge) -> bool:
     """Return whether the flow uses the response to an insert, and then sends that request again only to be refused.
 
-    If the second one came first, it would add the row, and the flow would not learn the ID that it needs to remove it.
+    If the second request came first, it would add the row, and the flow would not learn the ID that it needs to remove
+    that row.
     """
     if not any(map(_may_add_row, _data_writes(profile, knowledge))):
         return False
@@ -206,7 +213,7 @@ def _reads_of(calls: Iterable[Call], writes: Collection[Call]) -> list[Call]:
 
 
 def calls_when_first(name: str, orders: PairBaseline) -> Sequence[Call]:
-    """Return the calls that a request of a pair makes before the other has run."""
+    """Return the calls that one request of a pair makes if it runs before the other."""
     if name == orders.pair.earlier:
         return orders.profiles[name].calls_until_response
     # A write that only one of the first runs has made, as on the first use in a minute, cannot be held again.
@@ -220,7 +227,7 @@ def relevant_reads(name: str, orders: PairBaseline, knowledge: Knowledge) -> lis
     other = orders.profiles[pair.other_than(name)]
     sender = 0 if name == pair.later else 1
     other_writes = writes_of_data(run.writes_of(1 - sender), other, knowledge)
-    # Only the calls of one run have the same IDs.
+    # The IDs of rows can only be compared within one run.
     reads = _reads_of(run.calls_of(sender), other_writes)
     related = [read for read in reads if any(may_select_row(read, write) for write in other_writes)]
     if pair.is_of_two_users and _fails_if_locked(other, knowledge):
@@ -266,7 +273,7 @@ def _hold_points(profile: RequestProfile, calls: Sequence[Call], reads: Collecti
     While a request waits there, the other reads the old data, and then waits for its locks.
     """
     writes = (write for write in stored_writes(calls) if is_lasting_write(write) and not returns_data(write))
-    # A quick worker may have made some of these before the response.
+    # Writes of later work are left out, although a quick worker may have made them before the response.
     write_ids = {write.id for write in writes if call_key(write) not in LaterWork.of(profile).writes}
     points = []
     has_read = False

@@ -41,7 +41,7 @@ def closes_connections(trial: Trial) -> bool:
 
 
 def path_shows_health(profile: RequestProfile) -> bool:
-    """Return whether a good send along the path replaces a health check. That saves a step a run of its flow."""
+    """Return whether a good send that follows the path can replace a health check, which saves a run of the flow."""
     return profile.kind is RequestKind.STEP and not LaterWork.with_quick_jobs(profile).writes
 
 

@@ -1,6 +1,6 @@
-"""The value of each trial of a request. Whenever a scan stops, it has done its most valuable part.
+"""Rates the trials of requests, so that a scan has done its most valuable trials whenever it stops.
 
-A scan goes wide before it goes deep, in *rounds*:
+A scan covers all parts of a service before it tests any of them in depth. It proceeds in *rounds*:
 
 1. Each writing request gets its most promising race and one retry, each pair one race in each order, and each
    dependency one outage (`first_round`). Each flow also gets one restart and one long outage for a job. These trials
@@ -39,9 +39,15 @@ class Priority(IntEnum):
     # ---- The second round
     PROMISING_COMMIT_POINT = auto()
     CALL_BEFORE_DEPENDENCIES = auto()
-    """Without a restart, a slow recovery after a heavier fault could not be told from a circuit breaker."""
+    """A single failure at a call of a service that cannot be restarted.
+
+    It precedes the heavier faults, after which a slow recovery could not be told from an open circuit breaker.
+    """
     FIRST_RESET = auto()
-    """A finding shows its first trial. One at a single call has a line of code, which an outage often lacks."""
+    """The first reset of a single call at a dependency.
+
+    It precedes the outage, because a finding shows its first trial, and only a single call has a line of code.
+    """
     FIRST_OUTAGE = auto()
     FIRST_SLOW_FAULT = auto()
     """A dependency hangs or fails over."""
@@ -52,7 +58,11 @@ class Priority(IntEnum):
     NEIGHBORS = auto()
     TWO_USERS = auto()
     POSSIBLE_COMMIT_POINT = auto()
-    """The call may only read, as a SELECT of a function, keep a cache or a job queue in order, or send a mail later."""
+    """A fault at a call that may not be a commit point.
+
+    The call may only read (as the SELECT of a function may), maintain a cache or a job queue, or send a mail after the
+    response.
+    """
     CRASH = auto()
     # ---- The fourth round
     CALL = auto()
@@ -95,24 +105,34 @@ class Rank(NamedTuple):
     is_plain: bool
     """Whether the trial sends its request only once. Races and retries find the most."""
     turn: int
-    """The position among the request's repetitions or optional trials, so that each gets one before any gets two."""
+    """The position among the request's repetitions or optional trials.
+
+    Sorting by it gives each request one such trial before any request gets two.
+    """
     request_position: int
     stores_data: bool = False
-    """The trials that store nothing come first at a step, because it can then be sent again in the same run."""
+    """Whether the request has stored anything before its fault.
+
+    Trials that store nothing come first, because their step can be sent again in the same run.
+    """
     is_outage: bool = False
     """Whether the trial may break a pool, whose recovery takes a send that succeeds."""
     keeps_connection: bool = False
-    """Such trials follow each other, because the request must be verified before a trial closes their connection."""
+    """Whether the trial leaves its connection open.
+
+    Such trials run one after the other, because the request must be verified before another trial closes that
+    connection.
+    """
     call_position: int = 0
     impact: Impact = Impact.SINGLE_FAILURE
     is_error_reply: bool = False
 
 
 class _FirstTrials(NamedTuple):
-    """What has been given to the first trial of a kind already."""
+    """The priorities that go only to the first trial of a kind, and that have been assigned already."""
 
     kinds: set[tuple[str, Priority, ProcedureName]]
-    """The kinds of trial that each dependency has been given as a whole."""
+    """The dependency, the priority and the procedure of each trial that stands for a whole dependency."""
     senders: dict[CallKey, str]
     """For each outside write that follows a response, the request in which it counts as a commit point."""
 
@@ -137,7 +157,7 @@ class Priorities:
         self._first = _FirstTrials(kinds=set(), senders={})
 
     def add(self, trials: Sequence[Trial]) -> None:
-        """Rate those of some trials that are new."""
+        """Assign a priority and a rank to each of the trials that has none yet."""
         new_trials = [trial for trial in trials if trial.key not in self._priorities]
         if len(self._request_positions) < len(self._knowledge.profiles):
             self._request_positions = {name: position for position, name in enumerate(self._knowledge.profiles)}
@@ -148,7 +168,8 @@ class Priorities:
     def priority_of(self, trial: Trial) -> Priority:
         """Return the priority of a trial.
 
-        One that was never pending, such as a prerequisite, is rated here. It takes no priority from a later trial.
+        A trial that was never added, such as a prerequisite, is rated on the spot. This does not use up a priority that
+        goes only to the first trial of a kind.
         """
         if trial.key in self._priorities:
             return self._priorities[trial.key]
@@ -159,7 +180,10 @@ class Priorities:
         return self._ranks[trial.key]
 
     def _is_poor_example(self, trial: Trial) -> tuple[bool, bool]:
-        """Prefer a standalone request, which is cheaper, and a call with data, which has a line in the user's code."""
+        """Return a sort key for the trials that compete to be the first of their kind.
+
+        It prefers a standalone request, which is cheaper, and a read or a write, which has a line in the user's code.
+        """
         profile = self._knowledge.profiles[trial.request]
         call = profile.all_calls.get((trial.dependency, trial.call))
         return (not profile.is_concurrent, call is not None and not (call.is_regular and call.kind in DATA_KINDS))
@@ -264,7 +288,7 @@ def _is_first_sender(trial: Trial, transaction: Transaction, first: _FirstTrials
 
 
 def _priority_for_dependency(trial: Trial, first: _FirstTrials) -> Priority | None:
-    """Return the priority of a trial that stands for its whole dependency, as the first of its kind there."""
+    """Return the priority of a trial that is the first of its kind at its dependency, or None for any other trial."""
     if trial.impact is Impact.SINGLE_FAILURE and trial.has_fault("reset_peer"):
         priority = Priority.FIRST_RESET
     elif trial.impact is Impact.OUTAGE:

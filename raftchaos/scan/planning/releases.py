@@ -1,4 +1,4 @@
-"""The fate of a transaction whose request was still waiting for a held call when the scan released it.
+"""Finds the transactions that the service has rolled back when the scan released their held call.
 
 A library may limit the time of a transaction, but not that of a call. It then rolls back only once the held reply has
 come, and the rest of the request may run as if it had not.
@@ -31,7 +31,7 @@ def expired_transaction(history: History, profile: RequestProfile) -> Transactio
 
 
 def doubtful_transaction(history: History, profile: RequestProfile) -> Transaction | None:
-    """Return the expired transaction if its request has succeeded all the same, or a part of it has been stored."""
+    """Return the expired transaction if its request has succeeded all the same, or has stored a part of its writes."""
     expired = expired_transaction(history, profile)
     if history.release is None or expired is None:
         return None

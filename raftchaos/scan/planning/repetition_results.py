@@ -15,7 +15,7 @@ from raftchaos.scan.model.trials import ProcedureName, Trial
 from raftchaos.scan.planning.paths import faulted_call
 
 _MAX_MISSES: Final = 2
-"""A background call may take the fault of a prerequisite, which then gets a second try."""
+"""How often the fault of a prerequisite may miss its call, as by hitting a background call, before it is given up."""
 
 
 class RepetitionResults:
@@ -27,7 +27,10 @@ class RepetitionResults:
         self.sequential_requests: set[str] = set()
         """The requests whose second copy has made no call while the first was held."""
         self.failed_serial_runs: Counter[str] = Counter()
-        """The number for each request, since it last had a trial."""
+        """The number of failed serial runs of each request.
+
+        It is reset when a trial is given up for lack of serial runs.
+        """
         self._effective_trials: set[bytes] = set()
         self._misses: Counter[bytes] = Counter()
         self._calls_without_cleanup: set[bytes] = set()
@@ -55,7 +58,7 @@ class RepetitionResults:
         return trial.key in self._effective_trials or self._misses[trial.key] >= _MAX_MISSES
 
     def is_in_later_work(self, trial: Trial, profile: RequestProfile) -> bool:
-        """Return whether a trial's fault is in a transaction for which the request has been seen not to wait."""
+        """Return whether a trial's fault is in a transaction that the response is known not to wait for."""
         return bool(self._later_transactions) and _transaction_of(trial, profile) in self._later_transactions
 
     def has_nothing_to_clean_up(self, trial: Trial) -> bool:

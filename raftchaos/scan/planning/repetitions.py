@@ -1,7 +1,7 @@
-"""The trials in which the scan is a client that sends the same request again, and the calls at which they interfere.
+"""Plans the trials in which the scan sends the same request again, and chooses the calls that get their faults.
 
 A write is *optional* if the request has succeeded without it. The lasting resets show that, so they precede the other
-interruptions, even in a replay. A single reset is not needed: either the service survives it, or it equals a lasting
+interruptions, even in a replay. A single reset is not needed: the service either survives it, or reacts as to a lasting
 one.
 """
 
@@ -90,8 +90,8 @@ def plan_for(
 def first_round(profile: RequestProfile, knowledge: Knowledge) -> list[Trial]:
     """Return the most promising race and the most promising retry of a request, as far as it has any.
 
-    If one transaction stores all of its data, a retry has little to repeat. The likelier weakness is then a success
-    although the database has aborted that transaction, so a conflict follows.
+    If one transaction stores all of the request's data, a retry has little to repeat. The likelier weakness is then a
+    success although the database has aborted that transaction, so a conflict trial is added.
     """
     if not _is_repeated(profile):
         return []
@@ -145,13 +145,13 @@ def as_single_send(trial: Trial) -> Trial:
 
 
 def redeliveries(profile: RequestProfile) -> Iterator[Trial]:
-    """Yield the one trial that sends a request again after its success, if the request has an ID for that case."""
+    """Yield the trial that sends a request again after its success, if it has an idempotency key or a webhook's ID."""
     if profile.has_delivery_id and profile.effect:
         yield _trial(profile, profile.effect[0].example, ProcedureName.REDELIVER)
 
 
 def races(profile: RequestProfile) -> Iterator[Trial]:
-    """Yield the races within calls, and one for each call before which a second copy could change the outcome."""
+    """Yield the races behind a locked table, and a race at each call where a second copy could change the outcome."""
     yield from _table_races(profile)
     for call in _hold_points(profile):
         yield _race(profile, call)
@@ -184,7 +184,7 @@ def _table_races(profile: RequestProfile) -> Iterator[Trial]:
 def _hold_points(profile: RequestProfile) -> list[Call]:
     """Return the calls at which the first copy of a race is held, in order.
 
-    Those are the commits, and each write or lock that follows a read or a commit. Between two other writes, the first
+    These are the commits, and each write or lock that follows a read or a commit. Between two other writes, the first
     copy has learned nothing new, and has made nothing visible.
     """
     commits = _commits(profile)
@@ -247,7 +247,10 @@ def crashes(profile: RequestProfile) -> Iterator[Trial]:
 
 
 def late_commits(profile: RequestProfile) -> Iterator[Trial]:
-    """Yield the trials that delay a commit of a request with a job: all after the job, or else the last one."""
+    """Yield the trials that delay a commit of a request that enqueues a job.
+
+    Each commit after the job gets one. If there is none, the request's last commit does.
+    """
     commits = [commit for commit, _ in _commits(profile) if traits_of(commit.protocol).is_database]
     if any(map(is_job, profile.last_calls)):
         for commit in [commit for commit in commits if _follows_job(profile, commit)] or commits[-1:]:
@@ -284,7 +287,7 @@ def _commits(profile: RequestProfile) -> list[tuple[Call, Transaction]]:
 
 
 def _is_uncounted(profile: RequestProfile, call: Call) -> bool:
-    """Return whether neither the reply to a call of the request nor the rows say what it has added."""
+    """Return whether the effect of a call is unknown, because neither its reply nor the rows show what it has added."""
     return needs_rows(profile, call) and not rows_show(call, profile)
 
 

@@ -29,7 +29,10 @@ class _Urgency(NamedTuple):
     """The part of the order that all trials of a batch have in common."""
 
     may_end_scan: bool
-    """A mere duplicate or an unfinished job may break the user's invariant, after which no trial can run."""
+    """Whether the trial may break the user's invariant, as by a duplicate or an unfinished job.
+
+    No trial can run after that, so such trials come last.
+    """
     is_postponed: bool
     priority: Priority
 
@@ -71,12 +74,12 @@ class Schedule:
         self._shared: defaultdict[Hashable, defaultdict[Hashable, list[_Entry]]] = defaultdict(
             lambda: defaultdict(list)
         )
-        """For each `_batch_key`, the trials of each request and dependency, or of each pair."""
+        """The queues of trials that share runs: by `_batch_key`, and then by request, dependency and pair."""
         self._held_calls: defaultdict[Hashable, list[_HeldCallEntry]] = defaultdict(list)
         """The trials that may overlap, by their `_batch_key`."""
         self._held_call_counts: Counter[tuple[str, str]] = Counter()
         self._separations: dict[bytes, int] = {}
-        """A trial that has been separated shares a batch only with those that have the same number."""
+        """The group of each trial that `separate` has moved, by its key. Only trials of one group may share a batch."""
         self._fatal_targets: set[tuple[str, str]] = set()
 
     def add(self, trials: Sequence[Trial]) -> None:
@@ -101,7 +104,10 @@ class Schedule:
         return [entry.trial for entry in sorted(entries)]
 
     def separate(self, trials: Sequence[Trial]) -> None:
-        """Keep trials that have disturbed each other apart: by dependency or, if they have only one, in two halves."""
+        """Split trials that have interfered with each other into groups that never share a batch.
+
+        They are split by dependency or, if they all have the same, into two halves.
+        """
         dependencies = list(dict.fromkeys(trial.dependency for trial in trials))
         part_numbers: defaultdict[int, int] = defaultdict(lambda: next(self._numbers))
         for position, trial in enumerate(trials):
@@ -150,7 +156,8 @@ class Schedule:
         urgency = self._urgency(trial)
         separation = self._separations.get(trial.key)
         profile = self._knowledge.profiles[trial.request]
-        if trial.impact is Impact.HELD_CALL:  # Further ones take no further time, whatever their priority is.
+        # More held calls in a batch take no more time, so their priority is ignored.
+        if trial.impact is Impact.HELD_CALL:
             # If writing requests overlapped, a broken invariant could not be charged to one of them.
             is_alone = self._knowledge.has_invariant and profile.writes
             return (urgency.is_postponed, separation, trial.key if is_alone else None)
@@ -160,7 +167,7 @@ class Schedule:
         if trial.pair is not None:
             return (urgency, profile.flow)
         if urgency.priority is Priority.FIRST_OUTAGE or not can_share_run(trial, profile):
-            return None  # The first outage of a dependency fills its pool.
+            return None  # The first outage of a dependency runs alone, because it first fills the pool.
         # The copies of a step need a run of its flow, even if a standalone request has replaced it.
         needs_flow = not profile.is_concurrent or (trial.is_repetition and profile.flow is not None)
         return (urgency, needs_flow, profile.flow if needs_flow else profile.name)

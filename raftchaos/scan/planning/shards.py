@@ -19,7 +19,7 @@ class Shard(NamedTuple):
     """A scan that runs a part of the trials."""
 
     number: int
-    """Its position, starting at 1."""
+    """The position of the shard, starting at 1."""
     total: int
 
 
@@ -72,7 +72,7 @@ class ShardAssignment:
         return self.owns_request(site.request)
 
     def needs_whole_matrix(self) -> bool:
-        """Return whether the shard tests a start or the stop, which are planned from the outages of all requests."""
+        """Return whether the shard needs the outages of all requests, because it tests a start or the stop."""
         starts = (Site(dependency=name, event=DeploymentEvent.START) for name in self._dependencies)
         return any(map(self.owns_event, (*starts, Site(event=DeploymentEvent.STOP))))
 

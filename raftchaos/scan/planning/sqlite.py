@@ -40,7 +40,7 @@ _PROCEDURES: Final = frozenset(
         ProcedureName.COMMIT_LATE,
     }
 )
-"""The procedures that need their fault to act only once."""
+"""The procedures that work with SQLite, because their fault needs to act only once."""
 
 
 def is_sqlite(call: Call) -> bool:

@@ -29,7 +29,7 @@ from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.results.scan_result import Dependency
 
 PAUSE_SECONDS: Final = 8.0
-"""It is longer than the usual timeouts of clients, such as the 5 s of redis-py."""
+"""How long a dependency is paused. This is longer than the usual timeouts of clients, such as the 5 s of redis-py."""
 QUIET_SECONDS: Final = 1.5
 """The time without jobs after which a worker is idle. It exceeds the usual second of a poll or a blocking fetch."""
 DEMOTION_SECONDS: Final = 2.0
@@ -37,16 +37,22 @@ RESTART_SECONDS: Final = (2.0, 6.0)
 """The lengths of the restarts of one trial. A client's own retries may hide the first one from the worker."""
 MIN_BACKLOG: Final = 4
 MAX_BACKLOG: Final = 400
-"""It exceeds the usual prefetch counts, and a producer enqueues it within about a second."""
+"""The largest backlog. It exceeds the usual prefetch counts, and a producer enqueues it within about a second."""
 
 _BACKLOG_SECONDS: Final = 1.5
 _BACKLOG_LATENCIES: Final = 3
-"""A backlog lasts this many times as long as a single job, so that jobs wait even if the worker runs many at once."""
+"""The least duration of a backlog, as a multiple of one job's latency.
+
+With it, jobs have to wait even if the worker runs many at once.
+"""
 _MID_JOB_SHARES: Final = (0.1, 0.6)
 """The part of a job's usual time in which the worker has read the last reply, and is not about to finish."""
 _MIN_FURTHER_PHASE_SECONDS: Final = 0.02
 _MIN_FURTHER_PHASE_SHARE: Final = 0.1
-"""A random freeze is unlikely to meet a gap that is shorter, or that takes less of the longest gap's time."""
+"""The least share of the longest phase's total time that a second phase must take.
+
+A random freeze is unlikely to hit a phase that takes less, or that is shorter than `_MIN_FURTHER_PHASE_SECONDS`.
+"""
 _MAX_CALLS_PER_FAULT: Final = 10
 """The number of distinct calls to one dependency that lose a reply, or are rejected. Each takes about five seconds."""
 _LOST_REPLY_ORDER: Final = (
@@ -70,7 +76,7 @@ class WorkerSpeed:
     """The time from enqueuing a single job until the scan sees that it is done."""
     batch_size: int
     batch_seconds: float
-    """The same time for `batch_size` jobs that were enqueued together."""
+    """The time from enqueuing `batch_size` jobs together until the scan sees that all are done."""
 
     @property
     def jobs_per_second(self) -> float:
@@ -110,7 +116,7 @@ class JobPhase:
     usual_seconds: float
 
     def includes(self, frozen_at: float, calls: Sequence[Call]) -> bool:
-        """Return whether the calls show that a worker was well within this phase when it was frozen, and still is."""
+        """Return whether the calls show that a worker was frozen well within this phase, and has not left it."""
         if not calls or any(call.started_at > frozen_at for call in calls):
             return False
         time, event = max(entry for entry in _timeline(calls) if entry[0] <= frozen_at)
@@ -281,7 +287,10 @@ def _committed_statement(call: Call) -> str:
 
 
 def _has_result(call: Call) -> bool:
-    """Return False for the commands of a Redis transaction, whose results all come in the reply to EXEC."""
+    """Return whether the reply to a call holds its result.
+
+    The results of the commands in a Redis transaction all come in the reply to EXEC.
+    """
     if call.protocol is not CallProtocol.REDIS or call.kind is CallKind.COMMIT:
         return True
     return not call.in_transaction and call.kind is not CallKind.BEGIN
