@@ -29,9 +29,12 @@ class BackgroundLearner:
         self._unrepeated_calls: set[CallKey] = set()
         """The calls to dependencies that no request uses. They belong either to the start or to a slow poller."""
         self._watched_dependencies: set[str] = set()
-        """Those dependencies, as far as the service has been watched for a further call to them."""
+        """The dependencies that no request uses, and for which the idle service has already been watched."""
         self._restart_count = 0
-        """The number of restarts before the latest learning. A further one repeats the calls of the start."""
+        """The number of restarts before the latest learning.
+
+        After a further restart, a repeated call of the start is no sign of a poller.
+        """
 
     async def learn(self, first_sends: Mapping[str, Period], idle_since: float) -> None:
         """Add the new background calls to the knowledge, after some requests have been learned.
@@ -73,7 +76,7 @@ class BackgroundLearner:
     def _pollers(self, unexplained: Iterable[Call], idle_since: float) -> list[BackgroundCall]:
         earlier_calls = [call for call in unexplained if call.started_at < idle_since]
         used = self._used_dependencies()
-        # A longer period was not watched in full. It may merely be the time since a similar call of the start.
+        # A longer period cannot have been observed in full. It may only be the time since a similar call at the start.
         max_period = PERIOD_MARGIN * (now() - idle_since)
         pollers = []
         for call in periodic_calls(self._tracer.calls_since(idle_since), earlier_calls, now()):
@@ -93,7 +96,7 @@ class BackgroundLearner:
         )
 
     def notice_slow_pollers(self, calls: Iterable[Call]) -> None:
-        """Add the calls of the service's start that it has repeated during a trial."""
+        """Record as pollers the calls of the service's start that it has repeated during a trial."""
         if self._health.restart_count > self._restart_count or not self._unrepeated_calls:
             return
         # A flow that was learned later may have turned out to use the dependency.

@@ -28,13 +28,13 @@ class BackgroundWatch:
         self._tracer = service.tracer
         self._knowledge = service.knowledge
         self.unexplained_stops: set[CallKey] = set()
-        """The calls that have stayed away until a restart, and about which there is no finding."""
+        """The background calls that only a restart has brought back, and that no finding explains."""
         self._trials_since_call: dict[CallKey, list[Trial]] = {}
         """For each call, the trials since the one during which it was last seen."""
         self._stopped_calls: set[CallKey] = set()
         """The calls that have stopped once. Waiting for them again would show nothing new."""
         self._noted_at = 0.0
-        """The time from which a call shows that those trials have not stopped it."""
+        """The time after which a background call proves that the trials so far have not stopped it."""
 
     def note_trials(self, trials: Sequence[Trial]) -> None:
         """Take trials into account that have just run, and whose faults have affected anything."""
@@ -65,7 +65,7 @@ class BackgroundWatch:
     async def find_stop(self) -> Malfunction | None:
         """Wait for the calls that a trial may have stopped, and return a malfunction if only a restart brings one back.
 
-        Its subject is the `Deviations` with the missing calls.
+        The subject of the malfunction is a `Deviations` with the missing calls.
         """
         self._noted_at = now()
         trials_since_call = self._trials_since_call
@@ -87,7 +87,10 @@ class BackgroundWatch:
         return Malfunction(MalfunctionKind.STOPPED_BACKGROUND_CALL, tuple(trials), subject=deviations)
 
     def _untried_idle_outages(self, deviations: Deviations) -> list[Trial]:
-        """Return the outages that are certain to meet the calls. That of a request meets a poller only by chance."""
+        """Return the idle outages that have not run yet for the dependencies of the missing calls.
+
+        These are certain to hit a poller, whereas an outage during a request does so only by chance.
+        """
         if self._knowledge.is_replay:
             return []
         dependencies = dict.fromkeys(call.dependency for call in deviations.missing_calls)

@@ -50,7 +50,10 @@ _BACKLOG_ATTEMPTS: Final = 4
 _WARM_UP_SHARE: Final = 1 / 8
 """The share of a backlog that is done before the fault. By then, the worker has fetched as many jobs as it will."""
 _THROTTLE_SECONDS: Final = 0.025
-"""The first delay of the calls of a worker that keeps up with the producer. It doubles while that is not enough."""
+"""The initial delay of calls that slows down a worker which keeps up with the producer.
+
+It is doubled until a backlog builds up.
+"""
 _MAX_THROTTLE_SECONDS: Final = 0.2
 _SHUTDOWN_SECONDS: Final = 0.1
 """The time in which a server that shuts down delivers its last replies. Losing one is the subject of other trials."""
@@ -58,17 +61,23 @@ _JOB_INTERVAL_SECONDS: Final = 0.25
 """The time between the single jobs that arrive during a fault."""
 _MAX_JOBS_DURING_FAULT: Final = 6
 _MAX_LOST_REPLIES: Final = 3
-"""One name may stand for several calls, such as a script that fetches and one that acknowledges."""
+"""The number of single replies that a trial loses.
+
+One name may stand for several calls, such as a script that fetches and one that acknowledges.
+"""
 _LOST_REPLY_SECONDS: Final = 4.0
 """The time after which a trial loses no further reply."""
 _MAX_RESETS_SECONDS: Final = 80.0
-"""It suffices for a worker that reconnects after 3 s."""
+"""The time limit for a series of resets. It suffices for a worker that reconnects after 3 s."""
 _TEST_JOBS: Final = 3
 """The number of jobs that test whether the worker still works. The first may be handed to a connection that is dead."""
 _MAX_RESTARTS: Final = 3
 _SIGNAL_ROUNDS: Final = 2
 _EXTRA_SIGNAL_ROUNDS: Final = 3
-"""On a busy machine, a short phase is hard to hit, and a worker may still leave it before the signal arrives."""
+"""The further rounds of signals for the phases of a job that all signals have missed.
+
+On a busy machine, a short phase is hard to hit, and a worker may still leave it before the signal arrives.
+"""
 _MAX_FREEZES: Final = 100
 """How often a worker is frozen in search of the middle of a job. About one attempt in three finds it."""
 
@@ -102,7 +111,7 @@ class WorkerTrialRunner:
         self._recovery_seconds = worker.recovery_seconds
         self._throttle_seconds = 0.0
         self._throttles: list[TrialFault] = []
-        self._first_number = 1  # That of the current trial's first job.
+        self._first_number = 1  # The number of the current trial's first job.
         self._may_have_missed_jobs = False
         self._was_overdue = False
         self._missed_phases: set[JobPhase] = set()
@@ -236,7 +245,7 @@ class WorkerTrialRunner:
         await self._tracer.revert_all()
 
     async def _offer_job(self) -> None:
-        """Submit a job without insisting: the fault may be in the producer's way, and must still end on time."""
+        """Submit a job, and do not retry. The fault may block the producer too, and must still end on time."""
         await self._worker.jobs.submit(_JOB_INTERVAL_SECONDS)
 
     async def _interrupt_while_working(self, interruptions: Iterable[Callable[[], Awaitable[int]]]) -> int:
@@ -271,7 +280,10 @@ class WorkerTrialRunner:
         return worker_trials.find_job_phases(calls, is_throttled=self._throttle_seconds > 0)
 
     def _phases_to_interrupt(self, phases: Sequence[JobPhase]) -> Iterator[JobPhase | None]:
-        """Yield the phase for each signal, or None if none is known. Those that all signals have missed come again."""
+        """Yield the phase of a job at which to send each signal, or None if no phase is known.
+
+        The phases that all signals have missed are yielded again.
+        """
         for _ in range(_SIGNAL_ROUNDS):
             yield from phases
             if not phases:
@@ -280,7 +292,10 @@ class WorkerTrialRunner:
             yield from tuple(self._missed_phases)
 
     async def _end_during_job(self, fault: WorkerFault, phase: JobPhase | None) -> int:
-        """Stop or kill the worker, and start it again. Even if that misses the jobs, it can reveal a weakness."""
+        """Stop or kill the worker, and start it again.
+
+        This counts as an effect even if the signal has missed the jobs, since it can still reveal a weakness.
+        """
         command = self._worker.command
         send_signal = command.kill if fault is WorkerFault.KILL else partial(command.signal, self._settings.stop_signal)
         if phase is None:
@@ -296,7 +311,10 @@ class WorkerTrialRunner:
         return 1
 
     async def _signal_in_phase(self, phase: JobPhase, send_signal: Callable[[], Awaitable[None]]) -> bool:
-        """Freeze the worker at random moments, and signal it once, in a phase if possible. Return whether it was."""
+        """Freeze the worker at random moments until it is in a phase, and signal it.
+
+        Return whether the signal has hit the phase. The worker gets the signal in any case.
+        """
         worker = self._worker
         first_number = worker.next_number
         for _ in range(_MAX_FREEZES):
@@ -315,7 +333,7 @@ class WorkerTrialRunner:
         return False
 
     async def _lose_first_replies(self, trial: WorkerTrial) -> int:
-        """Lose all replies from the moment at which jobs wait for the idle worker, and return how many those were.
+        """Enqueue jobs for the frozen worker, and lose all replies to the trial's call. Return how many were lost.
 
         The worker has nothing to acknowledge, and no error makes it back off. So if a call of this name fetches jobs,
         that call is among those that lose their reply, whatever else has the same name.
@@ -358,7 +376,10 @@ class WorkerTrialRunner:
         return lost_count
 
     async def _wait_for_call(self, fault: TrialFault) -> None:
-        """Wait until a fault has met its call. Single jobs follow the backlog, since only an idle worker makes some."""
+        """Wait until a fault has hit its call.
+
+        Once the backlog is done, single jobs are enqueued, because some calls come only from an idle worker.
+        """
         end = now() + 3 * self._speed.backlog_seconds
         next_job_at = now()
         while now() < end and not self._tracer.has_affected_traffic(fault) and self._is_running():
@@ -460,7 +481,10 @@ class WorkerTrialRunner:
         return missing() if expected and self._is_running() else None
 
     async def _wait_for_new_job(self) -> bool:
-        """Enqueue test jobs until one is done. The last one still has half of the recovery time."""
+        """Enqueue test jobs until one is done, and return whether one was.
+
+        The last job gets half of the recovery time, and the others share the rest.
+        """
         worker = self._worker
         first_number = worker.next_number
         short_wait = self._recovery_seconds / 2 / (_TEST_JOBS - 1)

@@ -1,8 +1,8 @@
 """The one way to run the trials of requests: in a batch, which ends when its requests have worked again.
 
 Several trials share a run of their flow (`shared_run`), and the nearest one always goes next. A trial that is alone in
-its batch begins on a service that is known to work, and has the recovery of its request in its own history. So
-whatever happens then is its doing. Held calls run like a trial that is alone, but overlap with each other.
+its batch begins on a service that is known to work, and has the recovery of its request in its own history. So any
+damage that follows can be attributed to it. Held calls run like a trial that is alone, but overlap with each other.
 """
 
 from __future__ import annotations
@@ -27,7 +27,11 @@ from raftchaos.scan.proxies.tracer import now
 
 _REPLAYED_OUTAGES: Final = 5
 _REPLAYED_OUTAGES_SECONDS: Final = 10.0
-"""A scan has an outage for each request. A replay repeats its only one within these limits, if later requests fail."""
+"""The time limit for repeating an outage in a replay.
+
+A scan has an outage for each request, but a replay has only one. If later requests fail, the replay repeats it up to
+`_REPLAYED_OUTAGES` times.
+"""
 
 
 class BatchRunner:
@@ -90,11 +94,14 @@ class BatchRunner:
 
     @property
     def _is_disturbed(self) -> bool:
-        """Whether anything was unusual since the batch began. Its suspects must then run before any further trial."""
+        """Whether a malfunction was reported since the batch began.
+
+        Its suspects must then run before any further trial.
+        """
         return self._health_check.malfunction_count > self._earlier_malfunction_count
 
     async def _without_unsteady_requests(self, batch: Sequence[Trial]) -> list[Trial]:
-        """Return the trials that can share a run, and have each of the others run alone."""
+        """Return the trials that can share a run. The others are reported as `Interfered`, and run alone later."""
         accepted = []
         for trial in batch:
             if self._shared_run.accepts(trial):
@@ -130,7 +137,8 @@ class BatchRunner:
     async def _check_health_before(self, trials: Sequence[Trial], *, is_alone: bool) -> None:
         """Look for the damage of earlier batches, so that it is not taken for that of this one.
 
-        Among attempts that follow each other, the path of the next one shows that by itself.
+        Between two batches of attempts, no check is needed: an attempt that follows its path shows that the service
+        works.
         """
         trial = trials[0]
         if is_alone or self._was_last_trial_alone or trial.pair is not None:
@@ -152,7 +160,7 @@ class BatchRunner:
     # ---- One trial
 
     async def _run(self, trials: Sequence[Trial], *, is_alone: bool) -> list[History]:
-        """Run a trial or, if it needs another run first, that one. Return the histories that have been reported."""
+        """Run a trial or, if it still needs a prerequisite, only that. Return the histories that have been reported."""
         listener = self._service.listener
         planned = trials[0]
         prerequisite = self._runner.procedure_of(planned).prerequisite(planned)
@@ -169,7 +177,7 @@ class BatchRunner:
             counts = await self._runner.procedure_of(history.trial).note_run(history)
             if not counts and history.trial.faults:
                 await listener.report(Discarded(history))
-            # A serial run that only precedes a trial is what that is compared with, and is not judged itself.
+            # A serial run that is only a prerequisite serves as the trial's baseline, and is not judged itself.
             if counts and (prerequisite is None or prerequisite.faults):
                 counted.append(history)
         if counted:
@@ -201,7 +209,10 @@ class BatchRunner:
         return history
 
     async def _worst_recovery(self, first: History, deadline: float) -> History:
-        """Repeat an outage, since it is a matter of chance how many broken connections background work uses up."""
+        """Repeat an outage, and return the history with the worst recovery.
+
+        The number of failed requests varies, because background work uses up some of the broken connections by chance.
+        """
         histories = [first]
         while len(histories) < _REPLAYED_OUTAGES and histories[-1].recovery.is_complete and now() < deadline:
             histories += await self._runner.run_alone([first.trial])
@@ -220,7 +231,7 @@ class BatchRunner:
         has_had_effect = self._service.tracer.has_any_effect or any(history.took_effect for history in histories)
         if has_had_effect:
             self._health_check.note_trials(histories)
-        else:  # Any damage is then that of an earlier trial.
+        else:  # No fault has had an effect, so any damage comes from an earlier trial.
             for history in histories:
                 if not history.recovery.is_complete:
                     await self._health_check.report_late_damage(history.trial.request, history.recovery)

@@ -32,7 +32,10 @@ def has_stopped_work(history: History) -> bool:
 
 
 def _has_needed_restart_for_work(history: History) -> bool:
-    """Return whether a restart has brought such work back. Only the checks of the recovery judge that history."""
+    """Return whether background work has stopped after a trial, and a restart has brought it back.
+
+    Only the checks of the recovery judge such a history.
+    """
     return has_stopped_work(history) and bool(history.recovery.deviations.is_cured_by_restart)
 
 
@@ -83,7 +86,7 @@ class ConfirmationRuns:
             grace_seconds = max(grace_seconds, LATE_EXIT_SECONDS)
         awaits_work = _has_needed_restart_for_work(history)
         program_count = await self._health.count_programs() if awaits_work else 0
-        may_resend = history.recovery == Recovery()  # Such a weakness has shown without any recovery.
+        may_resend = history.recovery == Recovery()  # The weakness does not lie in the recovery.
         for _ in range(MAX_ATTEMPTS):
             (repetition,) = await self._runner.run_alone(
                 [history.trial], 0.0 if awaits_work else grace_seconds, may_resend=may_resend
@@ -121,7 +124,8 @@ class ConfirmationRuns:
     ) -> _AwaitedWork:
         """Wait for the work that had stopped after a trial. If it stays away again, see whether a restart helps.
 
-        The grace is meant for a backoff, so it is not given if fewer than `program_count` programs are left.
+        The grace period is meant for a backoff. It is not given if fewer than `program_count` programs are left, since
+        a worker has then exited.
         """
         if not _has_needed_restart_for_work(history) or self._health.is_broken:
             return _AwaitedWork()

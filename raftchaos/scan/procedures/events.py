@@ -22,18 +22,24 @@ class Started:
 
 @dataclass(frozen=True)
 class Ran:
-    """A trial has a history."""
+    """A trial has run, or has reused an earlier result, and its history can be judged."""
 
     history: AnyHistory
     awaits_recovery: bool = False
-    """Whether its request has not been sent since. Until `Recovered`, no check of the recovery can pass the trial."""
+    """Whether the trial's request has not been sent since the trial.
+
+    No check of the recovery can pass the trial until `Recovered` is reported.
+    """
     is_reused: bool = False
     """Whether nothing was sent, because an earlier trial was the same experiment."""
 
 
 @dataclass(frozen=True)
 class Discarded:
-    """A run does not decide its trial, as when chance may explain it. What it shows against the target still counts."""
+    """A run does not decide its trial, as when chance may explain its result.
+
+    Any weakness that it shows still counts.
+    """
 
     history: AnyHistory
 
@@ -47,7 +53,7 @@ class Recovered:
 
 @dataclass(frozen=True)
 class NoticedLater:
-    """Something has come to light after a trial: damage, or for a worker, further jobs that are done.
+    """New facts about a trial were noticed after its end: damage or, for a worker, further jobs that are done.
 
     The history is that of the trial, with the new facts in it. Only the checks of the recovery judge it.
     """
@@ -76,7 +82,7 @@ class Malfunction:
     trials: tuple[AnyTrial, ...]
     """The trials that have run since the subject was last seen to be normal, in order."""
     subject: Hashable
-    """What was disturbed, such as the name of a request. Only the workload interprets it."""
+    """The part that has malfunctioned: the name of a request, or the missing calls. Only the workload interprets it."""
 
 
 @dataclass(frozen=True)
@@ -92,7 +98,7 @@ class FollowUp:
 
     trial: AnyTrial
     source: AnyTrial
-    """The trial that has suggested it."""
+    """The trial whose result has prompted the follow-up."""
 
 
 BatchEvent = Started | Ran | Discarded | Recovered | NoticedLater | Malfunction | Interfered | FollowUp
@@ -118,4 +124,4 @@ class Control:
     has_passed: bool
     """Whether the run has gone well, and has left none of the damage that the trial has shown."""
     does_the_same: bool = False
-    """Whether it has had the same status as the trial, and has lacked the same writes."""
+    """Whether the control has had the same status as the trial, and has lacked the same writes."""

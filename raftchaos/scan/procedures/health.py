@@ -50,12 +50,18 @@ from raftchaos.scan.results.scan_result import NeededRestart
 from raftchaos.scan.targets.base import ServiceTarget, Target
 
 _MAX_RESTARTS: Final = 100
-"""A service that one fault ends needs a restart for each trial that reaches the same code."""
+"""The limit on restarts in one scan.
+
+It is high, since a service that exits at a fault needs a restart for each trial that reaches the same code.
+"""
 _FIRST_PAUSE_SECONDS: Final = 0.05
 _MAX_PAUSE_SECONDS: Final = 0.25
 """The pauses after failed requests. They are short enough to use up a pool of 40 broken connections in 10 s."""
 _GOOD_RESPONSES_AFTER_FAILURE: Final = 3
-"""One good response proves little if the service has several workers, of which only some have recovered."""
+"""The number of good responses in a row that show a recovery once a send has failed.
+
+One proves little if the service has several workers, of which only some have recovered.
+"""
 _GOOD_RESPONSES_AFTER_FAULT: Final = 2
 _WORKER_START_FACTOR: Final = 2.0
 """The multiple of the time until a restarted service listens that its workers may take in addition."""
@@ -97,7 +103,10 @@ class Health:
         self._without_later_work: set[str] = set()
         """The requests whose later work has stopped, and that no restart can help."""
         self.stopped_work = Deviations()
-        """The later work for which a restart is due. That waits until the damage to other requests is known."""
+        """The missing later work for which a restart is due.
+
+        The restart waits until the other requests have been checked for damage, which it would hide.
+        """
         self.recovery_watch = RecoveryWatch(requests, tracer, knowledge, self.exit_code)
         self._restarted_work = Deviations()
         self.needed_restarts: list[NeededRestart] = []
@@ -140,16 +149,19 @@ class Health:
             self._faulted_dependencies.setdefault(profile.name, set()).update(trial.dependencies)
 
     def note_success(self, name: str) -> bool:
-        """Record that a request needs no proof of its recovery, and return whether it has needed one until now."""
+        """Record that a request has worked, and return whether this is its first success since a fault."""
         self._working_since_learning.add(name)
         return self._faulted_dependencies.pop(name, None) is not None
 
     def note_learned(self, names: Iterable[str]) -> None:
-        """Record that some requests have just been learned. What they have stored may break the earlier ones."""
+        """Record that some requests have just been learned.
+
+        The data that they have stored may break the earlier requests.
+        """
         self._working_since_learning = set(names)
 
     def has_worked_since_learning(self, name: str) -> bool:
-        """Return whether a request has worked since the latest flow was learned, so that it has survived that."""
+        """Return whether a request has worked since the latest flow was learned, whose data could have broken it."""
         return name in self._working_since_learning
 
     def require_proof(self, name: str, dependency: str) -> None:
@@ -298,7 +310,7 @@ class Health:
 
     @property
     def work_seconds(self) -> float:
-        """How long work in the background may take to resume. That is longer right after a restart."""
+        """The seconds that work in the background may take to resume. Right after a restart, workers get longer."""
         return self._knowledge.settings.recovery_seconds + max(0.0, self._workers_ready_at - now())
 
     @property
@@ -375,7 +387,7 @@ class Health:
             return Gap.BATCH_JOB_FAILS
         recovery = self._last_recovery
         is_new_process = self._may_restart and recovery.exit_code is None
-        # A new process whose calls all get replies is held up by what is stored, and not by a server that is down.
+        # If all calls of a new process get replies, the cause is in the stored data, and not a server that is down.
         calls = self._tracer.calls_since(now() - recovery.seconds)
         outcomes = {call.outcome for call in calls if call.kind is not CallKind.CONNECT}
         has_replies = bool(outcomes) and CallOutcome.CONNECTION_LOST not in outcomes
@@ -478,7 +490,7 @@ class Health:
         disturbed = self._faulted_dependencies.get(profile.name, set()).intersection(profile.dependencies)
         dependencies = {dependency for dependency in disturbed if (profile.name, dependency) not in self._bypassed}
         called_in_time = {call.proxy for call in profile.calls_until_response}
-        if self.stopped_work:  # The calls of that work cannot come before the restart.
+        if self.stopped_work:  # The calls of the stopped work cannot come before the restart.
             return dependencies & called_in_time
         # If a worker is silent after a fault elsewhere, it has stopped, and has not merely failed to reconnect.
         of_later_work = {dependency for dependency, _ in LaterWork.with_quick_jobs(profile).writes} - called_in_time
@@ -517,7 +529,10 @@ class Health:
         return response.outcome
 
     async def _skipped_work(self, profile: RequestProfile, outcome: Outcome, sent_at: float) -> Deviations:
-        """Return what a good send has left out, if its status is unusual too. A cache saves calls, but keeps that."""
+        """Return the usual calls that a good send has not made, if its status is unusual too.
+
+        A cache also saves calls, but does not change the status.
+        """
         if outcome.status == profile.outcome.status:
             return Deviations()
 
@@ -549,7 +564,7 @@ class Health:
     ) -> Deviations:
         """Return a missing connection for each of the dependencies that has had no traffic at all.
 
-        For HTTP, a cache may explain that, unless the response has lost its content too.
+        An HTTP dependency counts only if the response lacks content too, since a cache may explain the missing traffic.
         """
         silent = dependencies - {call.proxy for call in self._tracer.calls_since(since)}
         if not outcome.lacks_content:

@@ -1,8 +1,8 @@
 """The health check between two batches, which looks for damage that their own sends have not shown.
 
-Damage is reported in two ways. It is added to the history of the latest trial, so that the checks can judge it. And
-the engine gets the trials that have run since the request last worked, among which it searches if that was the wrong
-one.
+Damage is reported in two ways. It is added to the history of the latest trial, so that the checks can judge it. And the
+engine gets the trials that have run since the request last worked, among which it searches for the cause if the latest
+trial was not it.
 """
 
 from __future__ import annotations
@@ -40,12 +40,12 @@ class HealthCheck:
         self.watches_background = False
         """Whether any trial may meet the background calls, and the service can be restarted if they stop."""
         self.latest_history: History | None = None
-        """That of the latest trial whose faults have affected anything."""
+        """The history of the latest trial whose faults have affected anything."""
         self.malfunction_count = 0
         self._attempts: list[Trial] = []
-        """The quick trials with faults, in order. Unlike the others, they are followed by no look at other requests."""
+        """The attempts with faults, in order. After these, unlike after slower trials, no other request is checked."""
         self._attempts_before_success: dict[str, int] = {}
-        """For each request, the number of those after which it was last seen to work."""
+        """For each request, the length that `_attempts` had when the request was last seen to work."""
 
     # ---- Keeping track
 
@@ -73,7 +73,7 @@ class HealthCheck:
     # ---- Looking for damage
 
     async def check(self, names: Iterable[str] = ()) -> None:
-        """Look for an exit and for stopped work, and send those of some requests that have not worked since a fault."""
+        """Look for an exit and for stopped work, and send each named request that has not worked since a fault."""
         if self.latest_history is None:
             return
         await self._tracer.wait_for_later_work()
@@ -103,7 +103,7 @@ class HealthCheck:
         await self.check_background_calls()
 
     async def check_after_outage(self, dependency: str) -> None:
-        """Send the requests that are cheap, and one whose later work needs a dependency that has just had a fault."""
+        """Send all standalone requests, and one whose later work may need a dependency that has just had a fault."""
         profiles = self._knowledge.available_profiles
         names = [profile.name for profile in profiles if profile.is_concurrent]
         for profile in profiles:
@@ -168,12 +168,16 @@ class HealthCheck:
         """Report that a request, or its later work, needs a restart."""
         trials = self._attempts[self._attempts_before_success.get(name, 0) :]
         if self._health.fatal_dependencies:
-            # After such a finding, the scan waits only briefly, so even an open circuit breaker looks like damage.
+            # After a finding of lasting damage, the scan waits only briefly. Even an open circuit breaker then looks
+            # like damage, so no trial is suspected.
             trials = []
         await self._report(Malfunction(MalfunctionKind.LASTING, tuple(trials), subject=name))
 
     async def report_deviation(self, name: str, among: Sequence[Trial] | None = None) -> None:
-        """Report that a request has failed, or has left its path, after some trials. By default, those are all."""
+        """Report that a request has failed or has left its path.
+
+        The possible causes are the trials in `among`, or by default all attempts.
+        """
         trials = self._attempts if among is None else [trial for trial in among if trial.faults]
         await self._report(Malfunction(MalfunctionKind.TEMPORARY, tuple(trials), subject=name))
 

@@ -64,7 +64,7 @@ class Sends:
     async def start_admitted(
         self, request: ScanRequest, timeout: float, follow: Callable[[Send], Awaitable[object]]
     ) -> Send:
-        """Start a send, and `follow` it. Do so again for as long as a rate limit refuses it, and return the last."""
+        """Start a send and await `follow` with it, repeatedly while a rate limit refuses it. Return the last send."""
         while True:
             send = self.start(request, timeout)
             await follow(send)
@@ -90,7 +90,7 @@ async def run_earlier_steps(request: ScanRequest, tracer: Tracer) -> bool:
 
 
 async def set_up_pair(earlier: FlowStep, later: FlowStep, tracer: Tracer) -> tuple[Sendable, Sendable] | None:
-    """Return the result of `FlowStep.pair_with`."""
+    """Return both requests of a pair, unsent, or None if the flow fails. See `FlowStep.pair_with`."""
     return await _while_tracing(earlier.pair_with(later, tracer.expected_work.expect), tracer)
 
 

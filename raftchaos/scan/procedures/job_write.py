@@ -2,7 +2,8 @@
 
 Only one job is open at a time, so the calls that follow it are its own.
 
-The write of a first job is only delayed. That tells it from an acknowledgment, because the job stays open meanwhile.
+Before that, the write of another job is only delayed. If that job stays open meanwhile, the write is part of its work,
+and not its acknowledgment.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ from raftchaos.scan.proxies.tracer import Tracer, now
 _SETTLE_SECONDS: Final = 0.3
 """The time in which a job that waits for nothing ends. It is shorter than the usual timeouts of clients."""
 _MAX_DELAYED_JOBS: Final = 3
-"""On a busy machine, the client may give up on a delayed write before the scan has looked at its job."""
+"""The number of jobs whose write may be delayed.
+
+On a busy machine, the client may give up on a delayed write before the scan has looked at its job.
+"""
 _FAILURE_SECONDS: Final = 1.0
 """How long the write keeps failing. This outlasts immediate retries."""
 
@@ -32,7 +36,10 @@ _FAILURE_SECONDS: Final = 1.0
 async def fail_write(
     worker: Worker, tracer: Tracer, trial: WorkerTrial, faults: Sequence[TrialFault], use: worker_trials.DependencyUse
 ) -> FailedWrite | None:
-    """Run one job whose write is delayed, and then one whose write fails. Return None if a job did not make it."""
+    """Run one job whose write is delayed, and then one whose write fails.
+
+    Return None if either job did not make the write.
+    """
     key = (trial.dependency, trial.call)
     are_jobs_done = partial(worker.are_done, worker.next_number)
 
@@ -40,7 +47,7 @@ async def fail_write(
         return stored_writes(tracer.calls_since(start))
 
     async def disturb_job(fault: TrialFault, seconds: float) -> bool:
-        """Return whether the fault has met a new job. The fault stays active."""
+        """Inject a fault, enqueue a job, and return whether the fault has hit a call. The fault stays active."""
         (injected,) = await tracer.inject([fault])
         await worker.enqueue(1)
         await worker.wait_until(lambda: are_jobs_done() or tracer.has_affected_traffic(injected))

@@ -1,6 +1,6 @@
 """The times at which a service was down during a scan, and the findings that explain them.
 
-A finding may be accepted, so it must not stand for other damage than its own. It explains only damage of the same kind
+The user may accept a finding, so it must not cover any damage but its own. It explains only damage of the same kind
 that has followed a fault at its dependency.
 """
 
@@ -16,7 +16,7 @@ class ServiceFailure(NamedTuple):
 
     has_exited: bool
     dependencies: frozenset[str]
-    """The dependencies whose faults may have caused it."""
+    """The dependencies whose faults may have caused the failure."""
 
 
 class FailingRequest(NamedTuple):
@@ -25,7 +25,7 @@ class FailingRequest(NamedTuple):
     name: str
     failed_sends: int
     dependencies: frozenset[str]
-    """The dependencies that have had faults since it last worked."""
+    """The dependencies that have had faults since the request last worked."""
 
 
 class KnownDamage:
@@ -35,7 +35,7 @@ class KnownDamage:
         self._exits: set[str] = set()
         self._lasting_failures: set[str] = set()
         self._failed_sends: dict[str, int] = {}
-        """The largest number of later requests that have failed before the service recovered by itself."""
+        """For each dependency, the most requests that have failed before the service recovered by itself."""
 
     def add(self, history: History) -> None:
         """Take into account that a check has a finding about the recovery from a trial."""

@@ -1,4 +1,4 @@
-"""The steps that bring out what a failed request does later: to its queued writes, and to its open transaction."""
+"""Reveals what a failed request does later: whether it still makes its writes, or leaves its transaction open."""
 
 from __future__ import annotations
 
@@ -21,12 +21,15 @@ from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.proxies.tracer import Tracer, now
 
 _LATE_REPLY_FACTOR: Final = 1.25
-"""The further wait as a multiple of the request's. It outlasts a ROLLBACK that the request has not awaited."""
+"""How long a reply stays held after its request has ended, as a multiple of the request's duration.
+
+This outlasts a ROLLBACK that the request has not awaited.
+"""
 _RETRY_WATCH_SECONDS: Final = 1.1
 """How long after the response a lost reply may still cause a retry. A common first backoff is one second."""
 _MIN_WATCH_SECONDS: Final = 0.2
 _BACKOFF_FACTOR: Final = 2.0
-"""The next attempt of an exponential backoff comes within this multiple of the time that it has taken so far."""
+"""The time until the next attempt of an exponential backoff, as a multiple of the time that it has taken so far."""
 
 
 def next_attempt_seconds(profile: RequestProfile, response: Response) -> float:
@@ -46,13 +49,16 @@ async def outlast_client(tracer: Tracer, faults: Sequence[TrialFault], response:
 
 
 def expect_no_work_without_job(tracer: Tracer, profile: RequestProfile, sent_at: float) -> None:
-    """Stop waiting for a worker if a send that has met no fault lacks its usual job. It has found its work done."""
+    """Stop expecting later work if a send without any fault has not enqueued its usual job.
+
+    The request has then found its work done already.
+    """
     if any(map(is_job, profile.calls_until_response)) and not any(map(is_job, tracer.calls_since(sent_at))):
         tracer.expected_work.clear()
 
 
 async def watch_later_work(tracer: Tracer, profile: RequestProfile, response: Response) -> None:
-    """Wait for the work that follows a response. A request that has failed may have handed some over all the same."""
+    """Wait for the work that follows a response. Even a request that has failed may have enqueued a job."""
     work = LaterWork.of(profile)
     if not response.outcome.is_good and work.writes and stored_writes(tracer.calls_since(response.sent_at)):
         await tracer.watch(_BACKOFF_FACTOR * work.seconds)

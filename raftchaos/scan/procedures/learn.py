@@ -45,14 +45,20 @@ _IDLE_SECONDS: Final = 0.5
 """How long the idle service is watched. A poller with a longer period cannot follow every send of a quick request."""
 _MAX_IDLE_SECONDS: Final = 5.0
 _IDLE_FACTOR: Final = 2.0
-"""For a slow request, the idle service is watched this many times as long as one send takes."""
+"""The least time for which the idle service is watched, as a multiple of the duration of the slowest send."""
 _IDLE_SLICE_SECONDS: Final = 0.05
 _MAX_COUNTED_SLICE_SECONDS: Final = 1.5 * _IDLE_SLICE_SECONDS
-"""The time by which a slice exceeds this is attributed to a pause of the machine."""
+"""The most that one slice of the watch counts for. Any further time is attributed to a pause of the machine."""
 _QUICK_START_SECONDS: Final = 5.0
-"""A service that starts more slowly is restarted only for a dependency that would otherwise get no fault."""
+"""The longest start after which the service is restarted to learn any of its cold calls.
+
+A slower one is restarted only for a dependency that would otherwise get no fault.
+"""
 _COPY_SENDS: Final = 2
-"""The first copy of a step may use up what a run of the flow has left, so a second one must succeed too."""
+"""The number of sends in which the standalone copy of a step must succeed.
+
+The first may only succeed by using up what a run of the flow has left.
+"""
 _MAX_JITTER_SECONDS: Final = 0.06
 """The longest random pause before a send. At a steady pace, each send could coincide with a call of a poller."""
 _MAX_JITTER_AMONG_TRAFFIC_SECONDS: Final = _IDLE_SECONDS
@@ -94,9 +100,12 @@ class Learner:
         self._on_event = on_event
         self._sampler = Sampler(tracer, rows)
         self._calls_before_learning: list[Call] | None = None
-        """They include the first sends of the user's flows, which the trace no longer has when their turn comes."""
+        """The calls before the first `learn`.
+
+        They include the first sends of the user's flows, which the trace no longer has when those flows are learned.
+        """
         self.idle_since = now()
-        """When `learn` sent its last request, and the work that followed was over."""
+        """The time at which the last request of `learn` and its later work were over."""
         self._handshakes: list[Call] = []
         self._background: Background | None = None
         self._seconds_for_coincidences = _MAX_BUDGET_SHARE * knowledge.settings.budget_seconds
@@ -138,7 +147,7 @@ class Learner:
             self.idle_since = now()
         self._seconds_for_coincidences = deadline - now()
         for traits, samples in samples_by_traits.items():
-            await asyncio.sleep(0)  # The same event loop renews the lease.
+            await asyncio.sleep(0)  # Yield to the event loop, which also renews the lease.
             cold_calls = first_calls.get(traits.name, ())
             self._knowledge.observe(NormalSends(traits=traits, samples=tuple(samples), first_calls=cold_calls))
             tracer.expected_work.usual[traits.name] = LaterWork.of(self._knowledge.profiles[traits.name])
@@ -208,7 +217,10 @@ async def _sample_in_turns(
     knowledge: Knowledge,
     on_event: Callable[[ScanEvent], None] = lambda _: None,
 ) -> dict[str, list[Sample]]:
-    """Return the samples of requests by their names. In turns, one run of a flow gives a sample of each step."""
+    """Return the samples of requests by their names.
+
+    The requests are sent in turn, so that one run of a flow gives a sample of each step.
+    """
     samples: dict[str, list[Sample]] = {request.name: [] for request in requests}
     settings = knowledge.settings
     while pending := [
@@ -236,7 +248,10 @@ def _usual_calls(samples: Sequence[Sample]) -> Counter[CallKey]:
 def _steps_without_use(
     steps: Sequence[FlowStep], samples: Mapping[str, Sequence[Sample]], first_calls: Mapping[str, Sequence[Call]]
 ) -> list[FlowStep]:
-    """Return the reading steps that make no call, such as those for images. The first stays, as a bystander."""
+    """Return the reading steps to leave out because they make no call, such as those for images.
+
+    The first such step is kept, to serve as a bystander.
+    """
     without_calls = [
         step
         for step in steps

@@ -1,4 +1,4 @@
-"""Holding calls once more, to see in the service's stacks who makes them.
+"""Finds the code that makes a call, by holding the call and taking a snapshot of the service's stacks.
 
 One send serves all calls of a finding, which are held in turn. It is never the finding's control, because a delay is a
 fault too: a worker may overtake a held commit. Work that the service does by itself may coincide with a hold, so any
@@ -34,22 +34,29 @@ from raftchaos.scan.results.finding_details import NoLocation
 from raftchaos.scan.source_lines.inspector import Inspector
 
 _HOLD_MS: Final = 10_000
-"""The call is released as soon as the snapshot is taken. Unlike a blackhole, a delay leaves its connection intact."""
+"""The longest hold.
+
+The call is released as soon as the snapshot is taken. The hold is a delay, because that leaves the connection intact,
+unlike a blackhole.
+"""
 _SETTLE_SECONDS: Final = 0.03
 """The time for the request's concurrent calls to end, so that only the held one is still awaited."""
 _MAX_SNAPSHOTS: Final = 4
-"""A snapshot is taken again while a concurrent part of the request is still making calls."""
+"""The limit on snapshots for one call. Another is taken while a concurrent part of the request is making calls."""
 _MAX_SENDS: Final = 4
-"""Two holds may have to succeed, and a background call may take one."""
+"""The limit on sends for one finding. Two holds may have to succeed, and a fault may hit a background call instead."""
 _POSITION_KEYS: Final = ("number", "after")
 _SAMPLED_CALLS_PER_KIND: Final = 5
-"""Reads, writes and commits have helpers of their own, each of which shows in two calls. A hold takes up to 0.5 s."""
+"""The number of calls of each kind that are held to recognize helper functions.
+
+Reads, writes and commits have helpers of their own, each of which must show in two calls. A hold takes up to 0.5 s.
+"""
 
 
 def locating_trial(history: History, blamed: Call | None, profile: RequestProfile) -> Trial | None:
     """Return the trial that holds the call of a finding, or None if the request cannot be brought to make it.
 
-    A fault of a whole dependency or of a new connection has a call only if no other one can be to blame.
+    If the fault was for a whole dependency or a new connection, a call is held only if no other call can be to blame.
     """
     trial = history.trial
     dependency = trial.dependency
@@ -156,7 +163,7 @@ class Locator:
     async def trace(self, trials: Sequence[Trial]) -> None:
         """Add the calls of `sampling_trials` to `traced_calls`, with a single send."""
         if (before := await self._snapshot()) is not None:
-            self._is_quiet = False  # No second send follows, so the snapshots that would decide on one are saved.
+            self._is_quiet = False  # No second send follows, so the snapshots that would decide on one are skipped.
             await self._send(trials, before)
 
     async def _snapshot(self) -> Sequence[Stack] | None:
@@ -225,7 +232,7 @@ class Locator:
             await self._tracer.refresh()
             if len(self._service.own_calls(self._request.name)) == call_count:
                 break
-        call = self._held_call(delay)  # A client that has given up meanwhile is somewhere else by now.
+        call = self._held_call(delay)  # This is None if the client has given up meanwhile, and its stack has moved on.
         is_ambiguous = any(map(self._held_call, other_delays))
         await self._tracer.revert([delay])
         self._is_blocked_by_hold |= is_in_sqlite and during is None

@@ -32,7 +32,7 @@ class TimeLimit(NamedTuple):
 class Procedure(ABC):
     """Carries out the trials that have its name. A subclass must implement `run`; everything else has a default.
 
-    Each subclass in the package `kinds` that sets a `name` is found by itself. A scan has one instance of it.
+    Each subclass in the package `kinds` that sets a `name` is registered automatically. A scan has one instance of it.
     The asynchronous methods raise `ScanStopped` if the service no longer works.
     """
 
@@ -117,7 +117,8 @@ class Procedure(ABC):
         if may_resend and isinstance(request, FlowStep) and history.has_failed and not may_have_stored:
             request.take_back()
         else:
-            # The user's verification must see what the fault has left, and not what a repetition makes of that.
+            # The user's verification must see the data as the fault has left it, and not after a repetition of the
+            # step.
             may_repeat = not (self._knowledge.has_invariant and may_have_stored)
             self._health.recovery_watch.limit_polling(request.name, history.sent_at, history.responded_at)
             if failure := await self._service.finish_flow_of(history, may_repeat=may_repeat):

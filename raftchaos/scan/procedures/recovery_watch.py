@@ -52,7 +52,7 @@ class RecoveryWatch:
         self.finished_calls: set[CallKey] = set()
         """The background calls that not even a restart has brought back, such as those of a migration."""
         self._starting_work: set[str] = set()
-        """The requests whose later work has not come since the latest start, so that their worker may be starting."""
+        """The requests whose later work has not come since the latest start. Their worker may still be starting."""
 
     # ---- Responses
 
@@ -93,7 +93,9 @@ class RecoveryWatch:
         self._starting_work = set(self._requests)
 
     def limit_polling(self, name: str, sent_at: float, owed_since: float) -> None:
-        """Keep the paused flow from polling until its own timeout for the later work of a step, if that is missing.
+        """Limit how long the paused flow polls for the missing later work of a step.
+
+        It would otherwise poll until its own timeout.
 
         The work gets as much time as the service has to recover, and at least as much as it may take on a busy machine.
         A worker that is still starting gets as much as the flow allows.
@@ -116,8 +118,8 @@ class RecoveryWatch:
     async def compare_later_work(self, name: str, seconds: float, sent_at: float | None = None) -> Deviations:
         """Send a request until the usual writes follow its response or its job, whatever their results.
 
-        One send proves little, since a broken connection may cost a job. If the last send fails, it owes no work, and
-        is a wrong response instead.
+        One send proves little, since a broken connection may lose a job. If the last send fails, no work is expected of
+        it, and it is returned as a wrong response instead.
 
         Args:
             sent_at: The time of a good send whose work may still come, if there is one.
@@ -177,7 +179,10 @@ class RecoveryWatch:
         return Deviations()
 
     async def _await_one_cycle(self, calls: Sequence[BackgroundCall]) -> list[BackgroundCall]:
-        """Return those of the calls that do not come. No request is sent, whose calls could have the same names."""
+        """Wait for one period, and return the background calls that have not come.
+
+        No request is sent meanwhile, since its calls could have the same names.
+        """
         started_at = now()
 
         def absent() -> list[BackgroundCall]:

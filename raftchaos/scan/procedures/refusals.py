@@ -25,7 +25,10 @@ from raftchaos.scan.results.scan_result import Refusal
 from raftchaos.scan.secrets.redaction import Redactor
 
 _SENDS_OF_OTHER_REQUEST: Final = 3
-"""Some services answer with 4xx if they meet a broken connection, so a single refusal proves little."""
+"""The number of refusals in a row after which a further request is dropped.
+
+Some services answer with 4xx if they meet a broken connection, so a single refusal proves little.
+"""
 
 
 class Refusals:

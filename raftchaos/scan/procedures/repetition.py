@@ -33,9 +33,9 @@ _RETRY_PAUSES_SECONDS: Final = (0.0, 0.3, 1.5)
 _LOCK_WAIT_SECONDS: Final = 0.25
 """How much longer than usual a call must take to count as waiting for a lock. A wrong guess can only hide a race."""
 _SILENCE_SECONDS: Final = 0.6
-"""The same for a copy that makes no call, and may be waiting for a thread, or for a lock in its process."""
+"""How much longer than usual a copy must make no call to count as waiting for a thread or an in-process lock."""
 _REPLAY_WAIT_FACTOR: Final = 2.0
-"""A replay waits longer for both, because it would take a slow copy for the sign of a fix."""
+"""The factor by which a replay extends both waits, since it would otherwise mistake a slow copy for a fix."""
 _COMMIT_DELAY_SECONDS: Final = 0.4
 """The time, in addition to twice the usual one, that a worker gets to act on a job whose data is not committed."""
 _JOB_SECONDS: Final = 0.15
@@ -242,7 +242,7 @@ class Repetition:
                 return
 
     async def _wait_for_next_attempt(self, failed_copy: Send) -> None:
-        """Let a service that has retried by itself try once more. Otherwise the next trial would get that write."""
+        """Wait for the service's own next retry, if any, so that its write does not fall into the next trial."""
         if len(self._tracer.affected_calls()) > 1:
             response = failed_copy.response()
             deadline = response.sent_at + response.seconds + next_attempt_seconds(self._profile, response)

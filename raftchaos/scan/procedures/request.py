@@ -49,11 +49,11 @@ class ScanRequest(Protocol):
 
     @property
     def kind(self) -> RequestKind:
-        """The way in which it is sent. Only a standalone request may be sent again before `send` has returned."""
+        """The way in which the request is sent. Only a standalone one may be sent again before `send` has returned."""
 
     @property
     def is_webhook(self) -> bool:
-        """Whether it looks like the delivery of a webhook, whose sender reads only the status of the response."""
+        """Whether the request looks like a webhook delivery, whose sender reads only the status of the response."""
 
     @property
     def unique_values(self) -> Collection[str]:
@@ -81,7 +81,7 @@ class Repeatable(Protocol):
 
     @property
     def has_delivery_id(self) -> bool:
-        """Whether it has an idempotency key or a webhook's ID, by which the service can recognize a copy."""
+        """Whether the request has an idempotency key or a webhook's ID, by which the service can recognize a copy."""
 
     async def identical_copies(self, on_response: ResponseListener) -> IdenticalCopies:
         """Fix the values of the next send, and return the means to send it several times.
@@ -98,7 +98,7 @@ class LaterRead(Protocol):
         """The name of the step."""
 
     async def fetch(self, timeout: float, *, is_anonymous: bool = False) -> HttpResponse | None:
-        """Send the request without the knowledge of the flow, and return the response, or None if there is none.
+        """Send the request without the flow noticing, and return the response, or None if there is none.
 
         Args:
             is_anonymous: Whether to leave out the headers that carry a login. Without any, nothing is sent.
@@ -112,9 +112,9 @@ class FlowRun:
     has_trial_data: bool = False
     """Whether a trial has stored more or less than a clean run, so that later steps may meet other data."""
     is_work_lost: Callable[[], bool] | None = None
-    """Tells whether the later work of the latest write has stayed away for too long. None if that is not watched.
+    """A function that returns whether the later work of the latest write is overdue, or None if that is not watched.
 
-    On its way to its end, the flow then need not poll for the result until its own timeout.
+    Once it is overdue, a flow that is being finished need not poll for the result until its own timeout.
     """
 
 
@@ -132,11 +132,14 @@ class FlowStep(ScanRequest, Protocol):
 
     @property
     def needed_steps(self) -> frozenset[str]:
-        """The names of the steps from whose responses it takes a value, such as an ID."""
+        """The names of the steps from whose responses this step takes a value, such as an ID."""
 
     @property
     def next_step(self) -> NextStep:
-        """The kind of step that follows. A flow that the scan has built can judge nothing, and so has none."""
+        """The kind of step that follows.
+
+        It is `NextStep.NOTHING` in a flow that the scan has built, since such a flow asserts nothing.
+        """
 
     @property
     def has_given_up(self) -> bool:
@@ -172,7 +175,10 @@ class FlowStep(ScanRequest, Protocol):
         """
 
     async def tear_down(self, on_response: ResponseListener, *, may_repeat: bool = True) -> ClientFailure | None:
-        """Let the paused flow end, and return when it has failed after a response that had seemed good, if it has.
+        """Let the paused flow end.
+
+        If the flow fails after a response that had seemed good, return at which point it has failed, and otherwise
+        None.
 
         Args:
             may_repeat: Whether a step that has failed may be sent once more.
@@ -186,7 +192,7 @@ class FlowStep(ScanRequest, Protocol):
         """
 
     def standalone_copy(self) -> ScanRequest | None:
-        """Return the same request without its flow, or None if sending that could disturb the flow."""
+        """Return the same request without its flow, or None if sending it alone could interfere with the flow."""
 
 
 @runtime_checkable
@@ -195,7 +201,7 @@ class CopiedStep(Protocol):
 
     @property
     def step(self) -> FlowStep:
-        """The step that it has replaced."""
+        """The step that this request has replaced."""
 
 
 def step_of(request: ScanRequest) -> FlowStep | None:

@@ -10,7 +10,7 @@ from raftchaos.scan.model.rows import RowChanges
 
 
 class RowWatch:
-    """A snapshot, and the reader that has taken it. Without a reader, no rows are read."""
+    """A snapshot of the rows, and the reader that has taken it. Without a reader, no rows are read."""
 
     def __init__(self, reader: RowReader | None, first_snapshot: Snapshot) -> None:
         self._reader = reader

@@ -91,7 +91,10 @@ class TrialRunner:
             self._tracer.forget()
 
     def _doubtful_refusal(self, history: History) -> Outcome | None:
-        """Return the status 429 of a later copy, or of a send that has met its fault away from its usual path."""
+        """Return an outcome with status 429 that may be the service's reaction to the trial, or None.
+
+        Such an outcome is that of a later copy, or of a send that has left its usual path before its fault.
+        """
         profile = self._knowledge.profiles[history.trial.request]
         outcomes = [copy.outcome for copy in history.copies[1:]]
         if history.outcome.is_rate_limited and not follows_path(history, profile, self._knowledge.background):

@@ -25,15 +25,18 @@ LINGER_SECONDS: Final = 0.06
 _QUIET_SECONDS: Final = 0.5
 """The time without calls after which the work of a request counts as over."""
 _QUIET_AFTER_PROMISE_SECONDS: Final = 2.0
-"""The same after status 202 or a message, which announce later work. Many workers poll their queue once a second."""
+"""The time without calls that is required after status 202 or a message, which announce later work.
+
+Many workers poll their queue once a second.
+"""
 _MAX_WORK_SECONDS: Final = 6.0
 """How long the work of a request is watched. A flow is paused meanwhile, and its client must not give up."""
 _MAX_DRAIN_SECONDS: Final = 3.0
-"""A service that writes for longer than this without a request has a periodic writer."""
+"""The longest wait for earlier work to end. A service that keeps writing for longer has a periodic writer."""
 
 
 class Sampler:
-    """Takes the samples of requests, and teaches the tracer their later work."""
+    """Takes the samples of requests, and records their usual later work in the tracer."""
 
     def __init__(self, tracer: Tracer, rows: RowReader | None = None) -> None:
         self._tracer = tracer

@@ -48,14 +48,14 @@ class ScannedService:
     needs_start: bool = False
     """Whether a trial has left the service stopped, or in a doubtful state. A slow start waits until it is needed."""
     steps: dict[str, FlowStep] = field(default_factory=dict)
-    """The step that each request of a flow is, or that its standalone copy has replaced."""
+    """The step for each request of a flow, by its name. It is kept even if a standalone copy has replaced the step."""
     burst_count: int = 0
     """The number of calls of `send_burst` so far."""
     repetition_results: RepetitionResults = field(default_factory=RepetitionResults)
     normal_runs: defaultdict[Site, list[WatchedRun]] = field(default_factory=lambda: defaultdict(list))
     """The runs without a fault for each site at which a fault follows the response."""
     listener: BatchListener = field(init=False)
-    """Receives what happens in a batch. The workload sets it before the first one."""
+    """The receiver of the events of a batch. The workload sets it before the first batch."""
 
     async def ensure_working(self, *names: str, needs_later_work: bool = True) -> None:
         """Make sure that these requests work, by a normal start if necessary. Raise `ScanStopped` if that fails."""
@@ -76,7 +76,10 @@ class ScannedService:
         return self.steps[name]
 
     async def set_up_step(self, name: str) -> bool:
-        """Take a flow up to that step, and return False if it fails."""
+        """Take a flow up to the step with this name, even if a standalone copy has replaced it.
+
+        Return False if the flow fails.
+        """
         return await run_earlier_steps(self.step(name), self.tracer)
 
     async def set_up_trial(self, trial: Trial) -> None:
@@ -122,12 +125,12 @@ class ScannedService:
             # The verification may fail for the same reason. That is no finding, neither now nor in the next trial.
             await self.verifier.verify()
             return None
-        except ScanStopped:  # The latest trial must still be judged. The next one raises it again.
+        except ScanStopped:  # The latest trial must still be judged. The next trial raises the error again.
             return None
         return await self.verifier.verify()
 
     def own_calls(self, name: str, since: float = 0.0) -> tuple[Call, ...]:
-        """Return the calls from some time on that background traffic does not explain, and a request may."""
+        """Return the calls since some time that a request may have made, without the background traffic."""
         return self.knowledge.profiles[name].own_calls(self.tracer.calls_since(since), self.knowledge.background)
 
     async def send(self, name: str, timeout: float | None = None) -> Outcome:

@@ -43,9 +43,15 @@ from raftchaos.scan.proxies.tracer import now
 
 _DEVIATIONS_WITH_RESENDS: Final = 2
 _DEVIATIONS_WITH_SHARING: Final = 4
-"""How often a request may leave its path before it is no longer sent again, and before its trials run alone."""
+"""The number of times that a request may leave its path before all of its trials run alone.
+
+After `_DEVIATIONS_WITH_RESENDS` times, a step is no longer sent again in the same run.
+"""
 _LONG_SERIES: Final = 8
-"""This many attempts in a row make up for one deviation, so that chance does not add up in a step with many calls."""
+"""The number of attempts in a row that cancel one deviation.
+
+Chance deviations would otherwise add up in a step with many calls.
+"""
 
 
 class _Leftover(NamedTuple):
@@ -73,19 +79,19 @@ class SharedRun:
         self._health = service.health
         self._tracer = service.tracer
         self._knowledge = service.knowledge
-        # ---- Of the batch in progress
+        # ---- The batch in progress
         self._unverified: dict[str, list[Trial]] = {}
         """For each request, the trials after which it has not been seen to work."""
         self._current: str | None = None
         """The request that is to be sent again, because the latest attempt has left it unverified or unanswered."""
         self._leftover: _Leftover | None = None
-        """What the failed attempts at that request have stored."""
+        """The writes that the failed attempts at the current request have stored."""
         self._run_of_pairs: tuple[FlowRun, bool] | None = None
         """The run that may continue to a further pair, and whether the run of a second user accompanies it."""
         # ---- What earlier batches have shown about the flows
         self._deviations: Counter[str] = Counter()
         self._blocking_leftovers: set[_Leftover] = set()
-        """The leftovers after which the same bytes take another path."""
+        """The leftovers after which the same request has failed or has left its path."""
         self._sensitive_steps: set[str] = set()
         """The steps that leave their path if trials at earlier steps have changed the data of the run."""
         self._unusual_pairs: set[Pair] = set()
@@ -187,7 +193,11 @@ class SharedRun:
         return bool(history.trial.faults) or not has_trial_data or has_usual_effect(history, profile)
 
     async def _discard(self, trial: Trial, *, has_trial_data: bool) -> None:
-        """Give up an attempt that has left the path. The data of this run is the first explanation to be ruled out."""
+        """Give up an attempt that has left the path, and end the run.
+
+        Data that earlier trials have left in this run is suspected first. Only without that explanation is a deviation
+        reported.
+        """
         if self._leftover is not None:
             self._blocking_leftovers.add(self._leftover)
         elif has_trial_data and trial.request not in self._sensitive_steps:
@@ -200,7 +210,10 @@ class SharedRun:
         await self._end_run()
 
     async def _attempt_pair(self, trial: Trial, pair: Pair) -> History | None:
-        """Run a pair. An earlier pair of the same run may explain anything unusual, so that needs a run of its own."""
+        """Run a pair, and return its history, or None if it must run again.
+
+        An unusual result counts only in a new run of the flow, since an earlier pair of the same run may explain it.
+        """
         is_continued = self._can_continue_to(pair) and await self._service.set_up_step(pair.earlier)
         if not is_continued:
             await self._health.ensure([pair.earlier])
@@ -219,7 +232,7 @@ class SharedRun:
         return None
 
     async def _after_send(self, history: History, *, breaks_pool: bool) -> History:
-        """Leave an attempt unverified, unless its checks or the next attempts need a recovery of its own."""
+        """Mark an attempt as unverified, or measure its recovery now if its checks or the next attempts need that."""
         name = history.trial.request
         step = self._step_of(history.trial)
         profile = self._knowledge.profiles[name]
@@ -246,8 +259,8 @@ class SharedRun:
     async def _take_back(self, step: FlowStep, history: History) -> History:
         """Keep the flow paused after a step that has not done its work, or end the run if that is impossible.
 
-        Some services report an error with their usual status. Only the flow can tell that from a success, so it gets
-        the first such response of each kind.
+        Some services report an error with their usual status. Only the flow can tell such a response from a success, so
+        the first one of each kind is passed to the flow.
         """
         effects = Effects.of(history)
         outcome = history.outcome
@@ -270,14 +283,17 @@ class SharedRun:
         return history if failure is None else replace(history, outcome=outcome.with_client_failure(failure))
 
     def _is_blocked(self) -> bool:
-        """Return whether the failed attempts have stored at least as much as one after which the path has changed."""
+        """Return whether the failed attempts have stored all writes of a leftover that has changed the path before."""
         if self._leftover is None:
             return False
         name, writes = self._leftover
         return any(other == name and blocking <= writes for other, blocking in self._blocking_leftovers)
 
     async def _after_copies(self, history: History) -> History:
-        """Let the flow go on with the response to a good copy. One that makes all usual calls shows the recovery."""
+        """Let the flow go on with the response to a good copy.
+
+        A copy that has made all usual calls is proof of the recovery.
+        """
         name = history.trial.request
         step = self._step_of(history.trial)
         profile = self._knowledge.profiles[name]
@@ -328,7 +344,7 @@ class SharedRun:
         return trial.request in self._unverified
 
     def note_reuse(self, trial: Trial) -> None:
-        """Let a trial that has taken the history of an attempt be verified together with that."""
+        """Mark a trial that has reused the history of an attempt as unverified, if that attempt still is."""
         if self.is_unverified(trial):
             self._unverified[trial.request].append(trial)
 
@@ -383,7 +399,7 @@ class SharedRun:
     def _has_worked_in_full(self, name: str, outcome: Outcome, sent_at: float) -> bool:
         """Return whether a send has done all that a clean one does, so that it verifies the attempts before it.
 
-        If it has not, that proves nothing: what those attempts have stored may be the reason.
+        A False result proves no damage, since the data that those attempts have stored may be the reason.
         """
         profile = self._knowledge.profiles[name]
         calls = self._service.own_calls(name, sent_at)

@@ -25,12 +25,12 @@ _UNAVAILABLE_STATUSES: Final = (
     HTTPStatus.SERVICE_UNAVAILABLE,
     HTTPStatus.GATEWAY_TIMEOUT,
 )
-"""These statuses say nothing about the data."""
+"""The statuses of a read that say nothing about the data, and count as no response."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class WatchedRun:
-    """A run of a flow or a request, with what later runs need to be compared with it."""
+    """The result of a run of a flow or a request, with all that is needed to compare later runs with it."""
 
     state: LaterState = field(default_factory=LaterState)
     gap: Exemption | None = None
@@ -128,7 +128,10 @@ class BrokerWatch:
         self._first: Mapping[str, BrokerEntries] = {}
         self.read_servers: list[str] = []
         self.entry_counts: Counter[bytes] = Counter()
-        """The servers that were read both times, and their new entries by key. `finish` sets both."""
+        """The number of new entries by key, on the servers in `read_servers`, which were read both times.
+
+        `finish` sets both attributes.
+        """
 
     async def start(self) -> None:
         self._first = await self._read()

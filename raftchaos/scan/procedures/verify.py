@@ -17,7 +17,7 @@ from raftchaos.scan.proxies.tracer import now
 
 _TIMEOUT_SECONDS: Final = 60.0
 _MAX_TIMEOUTS: Final = 2
-"""A verification that hangs this often is not run again, since it would use up the time of the scan."""
+"""The number of timeouts after which a verification is not run again, since it would use up the time of the scan."""
 _RETRY_PAUSE_SECONDS: Final = 0.25
 _CHUNK_BYTES: Final = 64 * 1024
 
@@ -36,7 +36,7 @@ class Verifier:
         self._timeout_count = 0
         self.latest = Outcome(OutcomeKind.GOOD)
         self.error_line = ""
-        """What the latest failure said. It may contain data, so it belongs in no report."""
+        """The error message of the latest failure. It may contain the user's data, so it belongs in no report."""
 
     async def verify(self) -> Verification:
         """Check the invariant, and return the previous result together with the new one."""

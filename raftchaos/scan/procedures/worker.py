@@ -21,7 +21,7 @@ from raftchaos.scan.targets.traffic_guard import TrafficGuard
 from raftchaos.scan.wording.sentences import describe_exit
 
 now: Final = JobTracker.now
-"""Returns the time on the ledger's clock."""
+"""The function that returns the time on the ledger's clock."""
 
 _POLL_SECONDS: Final = 0.05
 _REFUSAL_PAUSE_SECONDS: Final = 0.25
@@ -40,7 +40,7 @@ class Worker:
 
     Args:
         recovery_seconds: How long the worker may go without finishing a job.
-        start_timeout: The same for a worker that has just been started.
+        start_timeout: How long a worker that has just been started may take for its first job.
     """
 
     def __init__(
@@ -101,7 +101,7 @@ class Worker:
             raise JobLedgerError(self.jobs.producer_failure)
 
     def check_completions(self) -> None:
-        """Raise `JobLedgerError` unless a job that the ledger lacks is really not done."""
+        """Raise `JobLedgerError` if completions may have been missed, so that a done job could seem not done."""
         if self.jobs.read_failure is not None:
             raise JobLedgerError(self.jobs.read_failure)
         if self.jobs.reader.has_gaps:

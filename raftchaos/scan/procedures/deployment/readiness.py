@@ -13,7 +13,10 @@ from raftchaos.scan.proxies.tracer import now
 
 
 async def ask_during_outage(service: ScannedService, trial: DeploymentTrial) -> DeploymentHistory:
-    """Run the trial. An endpoint may tolerate a few failures, so it has the recovery time to report a required one."""
+    """Ask the readiness endpoint and send the trial's request while a dependency is down.
+
+    An endpoint may tolerate a few failures, so it gets the recovery time to report the outage of a required dependency.
+    """
     endpoint = trial.site.request
     tracer = service.tracer
     await service.ensure_working(endpoint, trial.request)

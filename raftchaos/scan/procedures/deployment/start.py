@@ -72,7 +72,7 @@ class StartProcedure:
         limit = _START_FACTOR * service.warm_up.seconds + self._knowledge.settings.recovery_seconds
         outage_limit = limit + grace_seconds if trial.criticality is Criticality.OPTIONAL else limit
         came_up = await self._wait_until_up(trial, started_at + outage_limit)
-        if came_up:  # It may load its state only after it has begun to listen.
+        if came_up:  # The service may load its state only after it has begun to listen.
             await self._tracer.watch(service.warm_up.boot_seconds)
         history = StartHistory(trial=trial, came_up=came_up and self._is_running(), outage_seconds=now() - started_at)
         await self._tracer.revert_all()
@@ -156,7 +156,7 @@ class StartProcedure:
         if cured and is_only_background and program_count < await self._target.count_programs():
             # The command of a scan often starts a worker without the supervisor that it has in production.
             return replace(history, gap=Gap.PROGRAM_EXITED)
-        # Without a cure, the parts that follow the deviation have not been examined.
+        # The comparison ended at a deviation that a normal start has too, so the rest was not examined.
         return replace(history, deviations=cured) if cured else replace(history, gap=Gap.CHANGES_AT_START)
 
     async def _compare_responses(self, names: Iterable[str], seconds: float) -> Deviations:
@@ -198,7 +198,10 @@ class StartProcedure:
         return Deviations()
 
     async def _cured_by_normal_start(self, deviations: Deviations) -> Deviations:
-        """Return the deviations that a normal start ends. Later trials do not look at the others."""
+        """Restart the service normally, and return the deviations that disappear.
+
+        The other deviations are ignored in later trials.
+        """
         health = self._service.health
         names = [response.request for response in deviations.wrong_responses]
         names += [call.request for call in deviations.missing_calls if call.request is not None]

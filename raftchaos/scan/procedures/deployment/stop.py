@@ -24,7 +24,7 @@ from raftchaos.scan.targets.base import ServiceTarget
 _MAX_WORK_SECONDS: Final = 5.0
 """How long the writes that follow a response are watched."""
 _IDLE_PERIODS: Final = 2
-"""A write is taken for a heartbeat if it recurs in each of this many further periods without any request."""
+"""The number of idle periods in each of which a write must recur to count as a heartbeat."""
 _MAX_SIGNAL_DELAY_SECONDS: Final = 0.3
 """The time in which accepted work begins, and makes the write that marks it as running."""
 
@@ -38,10 +38,13 @@ class _AcceptedWork(NamedTuple):
     heartbeats: Collection[tuple[str, str]]
     """The destinations of the periodic writes, which do not belong to the work."""
     possible_heartbeats: Collection[tuple[str, str]]
-    """The destinations that slow work may write, but a slow heartbeat too. They support no pass and no finding."""
+    """The destinations that either slow work or a slow heartbeat may write.
+
+    A write to them supports neither a pass nor a finding.
+    """
 
     def is_finished_by(self, writes: Sequence[Call]) -> bool:
-        """Return whether the last write is among these as often as usual."""
+        """Return whether `writes` contain the last write of the work as often as usual."""
         key = call_key(self.writes[-1])
         return [*map(call_key, writes)].count(key) >= [*map(call_key, self.writes)].count(key)
 
@@ -250,7 +253,7 @@ class StopProcedure:
         return {_destination(write) for write in writes if call_key(write) not in ignored}
 
     def _writes_since(self, start: float) -> list[Call]:
-        """Return the stored writes, without those that may be lost."""
+        """Return the writes that were stored since some time, without those that are known not to be essential."""
         classifier = self._service.knowledge.classifier
         writes = stored_writes(self._tracer.calls_since(start))
         return [write for write in writes if classifier.may_be_essential(write.name)]

@@ -16,7 +16,10 @@ from raftchaos.scan.procedures.recovery_watch import RESEND_PAUSE_SECONDS
 from raftchaos.scan.proxies.tracer import now
 
 _CONTROL_WRITES: Final = 2
-"""The writes without faults that must each change a value. The first may do so even if it always writes the same."""
+"""The number of writes without faults that must each change a value for that value to be compared.
+
+One is not enough, since the first may change the value even if all of them store the same.
+"""
 
 
 class _ComparingResponses(SendOnce):

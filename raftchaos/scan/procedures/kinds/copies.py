@@ -29,7 +29,10 @@ _LOCK_FAILED: Final = NotTested(
     GapKind.UNTESTED,
 )
 _CRASH_BUDGET_SHARE: Final = 0.05
-"""The share of the scan's time within which any crash but the first must be able to end, with its start."""
+"""The share of the scan's time for crashes.
+
+Any crash but the first must be able to end within it, including the restart of the service.
+"""
 
 
 class _SendingCopies(Procedure):
@@ -69,7 +72,7 @@ class _SendingCopies(Procedure):
     async def run(self, trial: Trial, grace_seconds: float) -> History:
         """Send the copies. A trial takes no effect if there is nothing to compare it with."""
         if trial not in self.controls(trial) and not self._has_serial_runs(trial.request):
-            self._results.failed_serial_runs.pop(trial.request, None)  # The next attempt tries them again.
+            self._results.failed_serial_runs.pop(trial.request, None)  # The next attempt tries the serial runs again.
             return History(trial, self._knowledge.profiles[trial.request].outcome, seconds=0.0, took_effect=False)
         request = self._service.requests[trial.request]
         assert isinstance(request, Repeatable), "only HTTP requests get these trials"
@@ -81,7 +84,10 @@ class _SendingCopies(Procedure):
         return history
 
     async def finish(self, history: History, *, may_resend: bool = False) -> History:
-        """Let the flow end. A copy that has succeeded after the faults shows the recovery, which saves a run."""
+        """Let the flow end, and return the history with its recovery.
+
+        A copy that has succeeded after the faults is proof of the recovery, which saves a run of the flow.
+        """
         trial = history.trial
         flow_failure = await self._service.finish_flow_of(history, may_repeat=False)
         has_good_copy = any(copy.outcome.is_good for copy in history.copies)
@@ -115,7 +121,10 @@ class _SendingCopies(Procedure):
 
 
 def may_have_stopped_work(history: History, profile: RequestProfile) -> bool:
-    """Return whether the later work needs a look. For a step, that costs a run, so the trace must give a reason."""
+    """Return whether the later work of a request must be checked after a trial.
+
+    For a step, the check costs a run of its flow, so it is made only if the trace shows no attempt at that work.
+    """
     work = LaterWork.with_quick_jobs(profile)
     return bool(work.writes) and (profile.is_concurrent or not work.is_attempted_in(history.trace))
 
@@ -142,7 +151,7 @@ class TableRace(Race):
     def __init__(self, service: ScannedService) -> None:
         super().__init__(service)
         self._obstacles: dict[bytes, Exemption] = {}
-        """The reasons that earlier runs have shown against a trial, by its key."""
+        """The reasons to skip trials that earlier runs have revealed, by the keys of the trials."""
 
     def reason_to_skip(self, trial: Trial) -> Exemption | None:
         return self._obstacles.get(trial.key) or super().reason_to_skip(trial)
@@ -160,7 +169,8 @@ class TableRace(Race):
             await self._tracer.revert_all()
             return History(trial, profile.outcome, seconds=0.0, took_effect=False)
         has_later_work = any(dependency == trial.dependency for dependency, _ in LaterWork.of(profile).writes)
-        if has_later_work and len(history.copies) == 1 and history.outcome.is_good:  # It has not waited for the table.
+        # The request has not waited for the table, so only its later work writes it.
+        if has_later_work and len(history.copies) == 1 and history.outcome.is_good:
             self._obstacles[trial.key] = repetitions.LATER_WORK
         return history
 
@@ -172,7 +182,10 @@ class Redeliver(_SendingCopies):
     interference = Interference.FAILURE
 
     def controls(self, trial: Trial) -> list[Trial]:
-        """Return the serial run of a race. The trial has no faults, so its own control could not be told from it."""
+        """Return a serial run under the procedure of a race.
+
+        This trial has no faults, so a control with its own procedure would be equal to it.
+        """
         return [replace(trial, procedure=Race.name)]
 
     async def note_run(self, history: History) -> bool:

@@ -14,14 +14,17 @@ from raftchaos.scan.procedures.procedure import Procedure, TimeLimit
 from raftchaos.scan.proxies.tracer import now
 
 _SENDS: Final = 136
-"""It exceeds the common limits of 100 and 128 connections."""
+"""The number of failing sends. It exceeds the common limits of 100 and 128 connections."""
 _SENDS_AT_ONCE: Final = 8
-"""It is so low that a sound pool need not grow much."""
+"""The number of concurrent sends. It is so low that a sound pool need not grow much."""
 _MIN_SENDS: Final = 48
 _MAX_SECONDS: Final = 4.0
-"""A slow request is sent only until both of these are reached, which still empties most pools."""
+"""The time after which a slow request is sent no more, once it has had `_MIN_SENDS`.
+
+That many sends still empty most pools.
+"""
 _MAX_REPLAY_SECONDS: Final = 120.0
-"""A replay can pass only after all sends."""
+"""The time limit in a replay. It is longer, because a replay can pass only after all sends."""
 _CLOSING_SECONDS: Final = 0.3
 """How long the service gets to close its surplus connections."""
 _SECONDS_FOR_DEPENDENCY: Final = 3.0

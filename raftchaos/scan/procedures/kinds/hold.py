@@ -2,7 +2,8 @@
 
 The trials are *launched* one after the other: a fault is injected, the request is sent, and the next launch waits until
 the fault has caught its call. Each trial whose request is then waiting is launched a second time, as its reproduction.
-A step cannot be, so its release takes that place: it must then succeed, which shows what it was waiting for.
+A step cannot be sent twice at once. It must instead succeed when its call is released, which shows that it was waiting
+for that call.
 
 Held calls can block other requests, for example in a single-threaded server, in a small pool or on a shared connection.
 That has two consequences:
@@ -74,7 +75,10 @@ class Hold(SendOnce):
         return histories
 
     async def _with_recoveries(self, histories: Sequence[History]) -> list[History]:
-        """Add the recovery of each request, and leave out the histories whose request follows a broken one."""
+        """Return the histories with the recovery of their requests.
+
+        Once a request has stayed broken, the histories of further requests are left out.
+        """
         recoveries: dict[str, Recovery] = {}
         recovered = []
         for history in histories:
@@ -163,7 +167,10 @@ class HeldCalls:
                 self.histories[trial.key] = History(trial, response.outcome, response.seconds, took_effect=False)
 
     async def _launch_repetitions(self) -> None:
-        """Launch the waiting trials again. A repetition that is blocked stays, since it waits for the same reason."""
+        """Launch the trials that are still waiting a second time.
+
+        A repetition that does not reach its call counts too, since it is blocked by the same fault.
+        """
         is_blocked = False
         for launch in self._launches:
             if not launch.send.has_ended and self._knowledge.profiles[launch.trial.request].is_concurrent:
@@ -225,14 +232,15 @@ class HeldCalls:
             history = self.histories[launch.trial.key]
             self.histories[launch.trial.key] = replace(history, late_response_seconds=launch.send.response().seconds)
             if len({other.trial.dependency for other in self._launches}) > 1:
-                self._withdraw([launch])  # It may have waited for another dependency, which no release can show now.
+                # The request may have waited for another dependency, and no release can show that now.
+                self._withdraw([launch])
 
     async def _release_in_turn(self) -> None:
         """Revert the faults, and withdraw the histories of requests that were waiting for other trials."""
         waiting = [launch for launch in self._launches if not launch.send.has_ended]
         holding = [launch for launch in self._launches if self._is_call_pending(launch)]
         if any(launch in holding for launch in waiting):
-            # The client has given up on the own call of these requests, so they are queued behind another one.
+            # The client has given up on the held call of these requests, so they must be waiting behind another one.
             self._withdraw([launch for launch in waiting if launch not in holding])
             waiting = [launch for launch in waiting if launch in holding]
         # The dependencies for which no request is waiting come first.

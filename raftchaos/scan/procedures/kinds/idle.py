@@ -1,4 +1,4 @@
-"""The procedure that disturbs the background work of a service, and waits until the service is as it was before."""
+"""The procedure that injects faults into the background work of a service, and waits for that work to recover."""
 
 from __future__ import annotations
 
@@ -78,7 +78,11 @@ class Idle(Procedure):
         return [call for call in work if call.key not in self._health.recovery_watch.finished_calls]
 
     async def _compare(self, trial: Trial, work: Sequence[BackgroundCall], before: Iterable[Response]) -> Deviations:
-        """Wait for the background work, and then for the responses, for which no backoff is left as an excuse."""
+        """Wait for the background work to resume, and then for normal responses.
+
+        Return what still differs. The responses get less time, since no backoff can explain them once the work has
+        resumed.
+        """
         recovery_seconds = self._knowledge.settings.recovery_seconds
         profiles = self._knowledge.profiles
         deviations = await self._health.recovery_watch.compare_background_calls(
@@ -105,7 +109,8 @@ class Idle(Procedure):
 def fault_seconds(work: Sequence[BackgroundCall], timeout_seconds: float) -> float:
     """Return how long a fault of background work lasts.
 
-    A poller may give up after several failures. Its measured period varies, so that must not decide how many it meets.
+    A poller may give up after several failures. Its measured period varies, so the duration has a fixed minimum, which
+    keeps the number of failures from varying with it.
     """
     has_poller = any(call.period_seconds is not None for call in work)
     return max(cycle_seconds(work), _POLLER_FAULT_SHARE * timeout_seconds if has_poller else 0.0)

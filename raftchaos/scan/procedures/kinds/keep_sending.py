@@ -20,9 +20,12 @@ from raftchaos.scan.procedures.kinds.send import SEND_PAUSE_SECONDS, SendOnce
 from raftchaos.scan.proxies.tracer import now
 
 _STUCK_PAUSE_SECONDS: Final = 1.0
-"""The pause once only time can help, because further failures do not make the service replace its connections."""
+"""The pause between sends once further failures are known not to make the service replace its connections."""
 _MAX_BURSTS: Final = 5
-"""The attempts to occupy a whole pool. On a busy machine, the requests of one burst may not overlap."""
+"""The number of bursts that may be sent to occupy a whole pool.
+
+On a busy machine, the requests of one burst may not overlap.
+"""
 
 
 class KeepSending(SendOnce):
@@ -102,7 +105,8 @@ class KeepSending(SendOnce):
     async def _reopen_pool(self, trial: Trial) -> None:
         """Send the request several times, ahead of a fault that affects only open connections.
 
-        Earlier trials leave closed connections in a pool. One that uses them in turn replaces one for each request.
+        Earlier trials leave closed connections in a pool. A pool that uses its connections in turn replaces only one of
+        them for each request.
         """
         profile = self._knowledge.profiles[trial.request]
         deadline = now() + self._knowledge.settings.timeout_seconds + profile.seconds
@@ -155,7 +159,7 @@ class KeepSending(SendOnce):
 
 
 def _keeps_its_connections(trial: Trial, profile: RequestProfile, failed_sends: int, calls: Sequence[Call]) -> bool:
-    """Return whether so many sends have failed that each connection must have had several of them."""
+    """Return whether the service keeps its failing connections, since each must have failed several sends by now."""
     connections = {call.connection for call in calls if call.proxy == trial.dependency}
     calls_per_send = max((call.max_count for call in profile.calls_to(trial.dependency)), default=1)
     return failed_sends >= MIN_REFUSALS * calls_per_send * len(connections) > 0

@@ -20,7 +20,10 @@ from raftchaos.scan.procedures.repetition import Interference, Repetition
 from raftchaos.scan.procedures.service import ScannedService
 
 _SERIAL_RUNS_FOR_WEAKNESS: Final = MIN_SERIAL_RUNS + 1
-"""Two runs may agree by chance, or only until the data changes. The last one therefore follows the race."""
+"""The number of serial runs in each order before a race can count as a weakness.
+
+Two runs may agree by chance, or only until the data changes. The last one therefore follows the race.
+"""
 _RARE_CALL: Final = NotApplicable("rare_call", "only the first serial run of the pair has made the call")
 
 
@@ -33,7 +36,10 @@ class PairRace(Procedure):
         super().__init__(service)
         self._run_counts: Counter[Pair] = Counter()
         self._failed_serial_runs: dict[bytes, History] = {}
-        """The serial runs with a server error, by their keys, until one of the same order has none."""
+        """The serial runs that have had a server error, by their keys.
+
+        Each is kept until a run in the same order has none.
+        """
 
     def reason_to_skip(self, trial: Trial) -> Exemption | None:
         pair = _pair_of(trial)
@@ -45,7 +51,7 @@ class PairRace(Procedure):
         return None if trial.key in planned_keys else _RARE_CALL
 
     def _do_users_collide_before(self, pair: Pair) -> bool:
-        """Return whether two runs of the flow have broken each other before an earlier step than that of a pair."""
+        """Return whether the runs of two users have failed to reach an earlier step of the flow than this pair's."""
         step = self._service.step(pair.earlier)
         for other_pair, histories in self._knowledge.pair_runs.items():
             other_step = self._service.step(other_pair.earlier)
@@ -59,7 +65,10 @@ class PairRace(Procedure):
         return pairs.missing_serial_run(_pair_of(trial), self._knowledge) if trial.faults else None
 
     async def run(self, trial: Trial, grace_seconds: float) -> History:
-        """Send both requests. The history has no copies if the flow has broken, which a serial run is to find out."""
+        """Send both requests of the pair.
+
+        The history has no copies if the flow has failed before them. For a serial run, that is a result too.
+        """
         pair = _pair_of(trial)
         self._run_counts[pair] += 1
         history = await self._send_both(trial, pair)

@@ -46,29 +46,42 @@ from raftchaos.scan.procedures.state_watch import BrokerWatch, ValueWatch, Watch
 from raftchaos.scan.proxies.tracer import now
 
 _BUDGET_SHARE: Final = 0.15
-"""The share of a scan's time after which no further restart begins. The long outages have as much.
+"""The share of a scan's time after which no further restart begins. Long outages have a share of the same size.
 
 Races and retries find more for their time, so they must keep most of it.
 """
 _MAX_READS: Final = 8
-"""A job's client may give up on its held call if the reads before the fault take more than a second."""
+"""The number of later reads that are sent before the fault.
+
+A job's client may give up on its held call if they take more than a second.
+"""
 _RESPONSE_SECONDS: Final = 0.5
 """How much longer than usual a response is awaited while a call is held. It is less than most clients' timeouts."""
 _JOB_START_SECONDS: Final = 2.5
 """How much longer than usual a job may take to make its first call. Many workers poll their queue once a second."""
 _POLL_SECONDS: Final = 0.5
 _MAX_QUIET_PERIODS: Final = 2
-"""A job that keeps making calls is watched for this many times the quiet period."""
+"""The longest watch of a job that keeps making calls, as a multiple of the quiet period."""
 _MAX_NORMAL_RUNS: Final = 2
-"""If the flow fails in the first, the second sends no read ahead of it, since that may have used something up."""
+"""The number of tries for a normal run.
+
+If the flow fails in the first, the second sends no read ahead of the flow, since such a read may have used something
+up.
+"""
 _WORKER_RENEWAL_SECONDS: Final = 6.0
 """How long a worker may take to renew its blocking call. That takes a second in Celery, and five in BullMQ."""
 _SIGNAL_SECONDS: Final = 0.5
 """The time in which a service begins its shutdown. A held call is then released, so that the job can be finished."""
 _MAX_SHUTDOWN_SECONDS: Final = 10.0
-"""A slower service is killed, because the flow is waiting. The shutdown check allows it all of its time."""
+"""The longest wait for a graceful shutdown.
+
+A slower service is killed, because the flow is waiting. Only the shutdown check allows the full grace period.
+"""
 _REDIRECT_STATUSES: Final = (301, 302, 303, 307)
-"""These lead to a login page only if the flow has had a session."""
+"""The statuses of HTTP redirects that may go to a login page.
+
+They count as a lost login only if the flow may have had a session.
+"""
 
 _IS_AWAITED: Final = NotApplicable("awaited_call", "the response waits for the call, so it is not that of a job")
 _JOB_NOT_SEEN: Final = NotTested(
@@ -94,7 +107,7 @@ class _Run:
     job: JobCall | None
     step: FlowStep | None
     normal: WatchedRun | None
-    """The run to compare it with, or None if it is a normal one itself."""
+    """The normal run with which this run is compared, or None if it is a normal run itself."""
     hold: Sequence[TrialFault] = ()
     """The fault that holds the job's call."""
     hold_of_workers: Sequence[TrialFault] = ()
@@ -113,7 +126,10 @@ class _AfterResponse(Procedure):
 
     @abstractmethod
     async def _disturb(self, run: _Run, values: ValueWatch) -> Stop | None:
-        """Bring about the fault, and end it and the hold. Return how the service has ended, if it was restarted."""
+        """Inject the fault, and then end both the fault and the hold of the job.
+
+        Return how the service was stopped, or None if it was not restarted.
+        """
 
     # ---- Planning
 
@@ -178,7 +194,10 @@ class _AfterResponse(Procedure):
     async def _watch(
         self, trial: Trial, normal: WatchedRun | None, pause_seconds: float = 0.0
     ) -> tuple[History, WatchedRun]:
-        """Carry out the five steps. Without `normal`, there is no fault, and the flow waits for `pause_seconds`."""
+        """Carry out the five steps that the module's docstring lists.
+
+        Without `normal`, this is a normal run: there is no fault, and the flow waits for `pause_seconds`.
+        """
         run = self._new_run(trial, normal)
         brokers = BrokerWatch(self._tracer, self._service.rows)
         await brokers.start()
@@ -264,7 +283,8 @@ class _AfterResponse(Procedure):
         if run.job.is_ambiguous and waiting_call is not None:
             if await self._hold_workers(run, waiting_call, is_cut_off=False):
                 return None
-            # These workers block for longer. The number from learning is less reliable, but often right.
+            # These workers do not renew their blocking call in time. So the job's call is selected by its position
+            # during learning, which is less reliable, but often right.
             await self._tracer.revert(run.hold_of_workers)
             run.hold_of_workers = ()
         await self._hold_call(run, run.job.key, run.job.number)
@@ -301,14 +321,18 @@ class _AfterResponse(Procedure):
         run.job_began_at = held_call.started_at
         if held_call.ended_at is None:
             return None
-        # The client has given up before it responded. If a job is known to exist, that was the request's own call.
+        # The client gave up on the call before the response. If a job is known to exist, the held call was the
+        # request's own.
         return _JOB_NOT_HELD if run.job.is_certain and run.job.is_ambiguous else _IS_AWAITED
 
     def _held_calls(self, run: _Run) -> list[Call]:
         return [call for fault in run.hold for call in self._tracer.calls_affected_by(fault)]
 
     def _may_send_reads(self, trial: Trial) -> bool:
-        """Return whether the flow has survived the reads that were sent ahead of it, or is yet to meet them."""
+        """Return whether to send the flow's later reads ahead of it.
+
+        They are left out once they may have made a normal run fail.
+        """
         runs = self._service.normal_runs[trial.site]
         return not runs or runs[-1].gap is not None or (runs[-1].sends_reads and _is_usable(runs[-1]))
 
@@ -317,7 +341,8 @@ class _AfterResponse(Procedure):
 
         A read without a profile was left out during learning, because it makes no call.
         """
-        classifier = Classifier(self._knowledge.settings.tables)  # By evidence, all writes of reads are bookkeeping.
+        # The learned classifier would take every write of a reading request for bookkeeping.
+        classifier = Classifier(self._knowledge.settings.tables)
         reads = []
         for read in () if run.step is None else run.step.later_reads():
             profile = self._knowledge.profiles.get(read.name)
@@ -488,7 +513,7 @@ class RestartBetweenSteps(_AfterResponse):
         await self._tracer.watch(_POLL_SECONDS)
         assert run.job is not None, "the trial is about a job"
         calls = self._tracer.calls_since(run.job_began_at - run.profile.seconds - _POLL_SECONDS)
-        # The request has an ambiguous call too, even if a quick worker made its own first during learning.
+        # If the call is ambiguous, the request makes one too, even if a quick worker's came first during learning.
         request_call_count = max(run.job.number - 1, 1 if run.job.is_ambiguous else 0)
         self._can_keep_job_queued = [*map(call_key, calls)].count(run.job.key) <= request_call_count
         return None if self._can_keep_job_queued else _WORKER_KEEPS_WAITING
@@ -513,7 +538,10 @@ class RestartBetweenSteps(_AfterResponse):
         return Stop.KILL if was_killed else Stop.SIGNAL
 
     async def _start(self, values: ValueWatch) -> None:
-        """Start the service, and wait until it answers and its workers are there. No request may end the flow's run."""
+        """Start the service, and wait until it answers and its workers have subscribed.
+
+        Only the later reads are sent, since any other request could end the paused run of the flow.
+        """
         tracer = self._tracer
         started_at = now()
         await self._health.restart()

@@ -1,6 +1,6 @@
 """The procedure that fills a service's pool with requests that wait, and then sends other requests.
 
-The number of requests that this takes is found by doubling it until the calls stop growing.
+The number of requests that fills the pool is found by doubling it until the calls stop growing.
 """
 
 from __future__ import annotations
@@ -23,9 +23,15 @@ from raftchaos.scan.procedures.procedure import Procedure
 from raftchaos.scan.procedures.service import ScannedService
 
 _MAX_REQUESTS: Final = 260
-"""It exceeds Tomcat's 200 threads and Apache's 256 workers, and keeps the proxy below 1,024 file descriptors."""
+"""The limit on concurrent requests.
+
+It exceeds Tomcat's 200 threads and Apache's 256 workers, and keeps the proxy below 1,024 file descriptors.
+"""
 _MAX_DATABASE_REQUESTS: Final = 64
-"""A service without a pool must not use up the 100 connections that PostgreSQL allows by default."""
+"""The limit on concurrent requests if the dependency is a database.
+
+A service without a pool must not use up the 100 connections that PostgreSQL allows by default.
+"""
 _GROWING_REQUESTS: Final = 2
 """How many of a dependency's requests get more than the usual load. Most of them share one pool."""
 _ARRIVAL_SECONDS: Final = 0.6
@@ -48,7 +54,10 @@ class Saturate(Procedure):
         self._loads: defaultdict[str, dict[str, int]] = defaultdict(dict)
         """The latest number of concurrent sends, by dependency and request."""
         self._calls_per_send: dict[tuple[str, str], int] = {}
-        """The first estimate, by dependency and request. A repetition begins with sends that may never arrive."""
+        """The first estimate of the calls that one send makes, by dependency and request.
+
+        It is kept, because a repetition begins with more sends than may reach the dependency.
+        """
 
     async def run(self, trial: Trial, grace_seconds: float) -> History:
         profile = self._knowledge.profiles[trial.request]

@@ -25,7 +25,10 @@ _LATE_CALL_SECONDS: Final = 0.1
 SEND_PAUSE_SECONDS: Final = 0.1
 """The pause before a failed request is sent again, which keeps the scan from being a load."""
 _MAX_RECONNECT_SENDS: Final = CONCURRENT_REQUESTS + 3
-"""Each send may use up one broken connection of a pool that the scan has filled."""
+"""The limit on sends until one needs a new connection.
+
+Each may use up one broken connection of a pool that the scan has filled.
+"""
 
 
 class SendOnce(Procedure):
@@ -103,7 +106,10 @@ class SendOnce(Procedure):
         )
 
     async def _release_held_reply(self, profile: RequestProfile, sends: Sends, send: Send) -> float | None:
-        """Return the time at which the faults were reverted so that the request could end, or None if they were not."""
+        """Release a held reply for which the request still waits.
+
+        Return the time of the release, or None if there was none. Only `ReplyLate` releases a reply.
+        """
         return None
 
     def _full_wait_seconds(self, profile: RequestProfile) -> float:
@@ -179,7 +185,10 @@ class SendOnce(Procedure):
 
 
 class ReplyLate(SendOnce):
-    """Delivers a held reply well after the request has ended. One that keeps waiting gets the reply, and then ends."""
+    """Delivers a held reply well after the request has ended.
+
+    A request that keeps waiting gets the reply, and can then end.
+    """
 
     name = ProcedureName.REPLY_LATE
 
