@@ -8,14 +8,14 @@ from urllib.parse import unquote, unquote_plus
 from raftchaos.proxy.calls.destinations import MAIL_ADDRESS
 
 _MAX_ADDRESSES: Final = 100_000
-"""A page may list all users. Further addresses count as fixed ones."""
+"""The limit on recorded addresses, since a page may list all users. Further addresses count as fixed ones."""
 
 
 class AddressLog:
     """The addresses in the requests of a flow and in their good responses. They never leave this process.
 
-    Those that even the first run has are fixed, such as that of the support on each page, or that of an administrator
-    who logs in. Alerts may go to these, so only the later ones are the *own* addresses of a run.
+    The addresses that even the first run has are fixed, such as a support address on each page, or that of an
+    administrator who logs in. Alerts may go to these, so only addresses that appear later are a run's *own*.
     """
 
     def __init__(self) -> None:

@@ -151,7 +151,8 @@ async def running_proxies(
             yield proxies
     finally:
         try:
-            await process.wait_or_kill(0.0)  # It has nothing to save, and a frozen process would ignore a request.
+            # The process has nothing to save, and if it were frozen, it would ignore a request to exit.
+            await process.wait_or_kill(0.0)
         finally:
             folder.remove()
 

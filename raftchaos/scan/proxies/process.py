@@ -50,7 +50,7 @@ class TrialServer(ControlServer):
         return replace(reply, log_lines=tuple(self._log_buffer.drain())), []
 
     def _update_proxies(self) -> None:
-        """Give the proxies the faults whose lease has not ended, and repeat this when it will have."""
+        """Revert the faults if their lease has ended, update the proxies, and set a timer for the end of the lease."""
         if self._lease_timer is not None:
             self._lease_timer.cancel()
         now = SystemClock.boot()

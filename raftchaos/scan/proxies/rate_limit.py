@@ -17,11 +17,11 @@ from raftchaos.scan.results.progress import RateLimitReached, ScanEvent
 _MIN_PAUSE_SECONDS: Final = 1.0
 _MAX_BACKOFF_SECONDS: Final = 10.0
 _MAX_REFUSAL_SECONDS: Final = 75.0
-"""This outlasts the common window of one minute."""
+"""The time after which a refusal counts as lasting. It exceeds the common rate-limit window of one minute."""
 
 
 class RateLimit:
-    """The waits of a scan.
+    """Waits when the service refuses a request with status 429, and adds up the time of those waits.
 
     Args:
         budget_seconds: The time limit of the scan. A longer wait is of no use.
@@ -34,7 +34,7 @@ class RateLimit:
         self._on_event = on_event
         self._refused_since: dict[str, float] = {}
         self.is_only_remedy = False
-        """Whether the scan could not go on without the request, so that only its time limit ends a wait."""
+        """Whether a restart cannot help, so that only the scan's time limit ends a wait."""
         self.waited_seconds = 0.0
         """The time during which any send has waited."""
         self._waited_until = -math.inf

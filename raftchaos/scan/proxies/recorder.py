@@ -32,11 +32,12 @@ _DIGEST_BYTES: Final = 8  # This is enough to tell the requests of one scan apar
 _MAX_LIBRARY_BYTES: Final = 100
 _MAX_LOGINS: Final = 8
 _UNPARSED_PROTOCOLS: Final = (CallProtocol.TCP, CallProtocol.TLS)
-_ASSIGNMENTS_PER_CALL: Final = 8  # With the longest names, they take as many bytes in a message as a call may.
+# With the longest names, this many assignments take as many bytes in a message as one call.
+_ASSIGNMENTS_PER_CALL: Final = 8
 
 
 def call_weight(call: Call) -> int:
-    """Return the number of calls for which a call counts in a message of limited size."""
+    """Return the size of a call in a message, as a multiple of the size of a plain call."""
     # A table's name may be as long as an assignment, and a condition has both.
     items = len(call.tables_read) + len(call.tables_written) + 2 * len(call.conditions) + 2 * len(call.further_changes)
     items += sum(len(change.assignments) for change in call.changes)

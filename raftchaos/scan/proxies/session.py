@@ -25,9 +25,12 @@ from raftchaos.scan.proxies.local import LocalProxies
 from raftchaos.scan.proxies.messages import OPERATION, TrialCommand, TrialReply
 
 MAX_PAUSE_SECONDS: Final = 2 * limits.SCAN_LEASE
-"""A longer pause of the scan or its proxy process would be blamed on the service, even without an active fault."""
+"""The longest pause of the scan or its proxy process.
+
+A longer one ends the scan even without an active fault, because the delay would be blamed on the service.
+"""
 _MAX_REPLIES_PER_EXCHANGE: Final = 32
-"""An exchange must end even if calls arrive faster than they are fetched."""
+"""The limit on the replies in one exchange, which must end even if calls arrive faster than they are fetched."""
 _RESERVED_PARAMETERS: Final = ("proxy", *REDIRECT_PARAMETERS, "pulse")
 """The parameters that say where and when a fault is active, which the scan decides."""
 
@@ -41,7 +44,10 @@ class ScanEnded(RaftchaosError):
 
 
 class ScanSession(Protocol):
-    """The faults and the trace of a scan's dependencies. `ProxySession` has those of the proxies; others add to it."""
+    """The faults and the trace of a scan's dependencies.
+
+    `ProxySession` implements this for the proxies, and other implementations wrap it.
+    """
 
     async def exchange(self, faults: Sequence[TrialFault], sought_values: Sequence[str] = ()) -> Trace:
         """Make exactly these faults active, and return the trace since the previous exchange once they are in effect.

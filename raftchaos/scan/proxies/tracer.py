@@ -23,15 +23,21 @@ from raftchaos.scan.proxies.session import ScanSession
 from raftchaos.scan.results.finding_details import TimelineEvent
 
 now: Final = SystemClock.boot
-"""Returns the time on the clock with which the proxies stamp calls."""
+"""The function that returns the time on the clock with which the proxies stamp calls."""
 
 _MAX_CALLS: Final = 100_000
 """The number of calls that are kept from one trial, which take about 40 MB."""
 _FIRST_POLL_SECONDS: Final = 0.005
 _MAX_POLL_SECONDS: Final = 0.1
-"""Most waits end within milliseconds, so polling starts fast. It then slows down to leave the service the processor."""
+"""The longest interval between polls for a condition.
+
+Most waits end within milliseconds, so polling starts fast. It then slows down to leave the processor to the service.
+"""
 IDLE_POLL_SECONDS: Final = 0.4
-"""A plain wait polls only to empty the proxies' buffers. This also spares it the renewals."""
+"""The interval between polls in a wait without a condition.
+
+Such polls only empty the proxies' buffers and renew the lease.
+"""
 
 
 @runtime_checkable
@@ -78,7 +84,7 @@ class Tracer:
         return {name for name, client in self.clients.items() if client.protocol is CallProtocol.SQLITE}
 
     async def renew_token(self) -> bool:
-        """Renew the login of the requests if that is due and no fault could meet it. Return whether it is new."""
+        """Renew the login of the requests if that is due and no fault is active. Return whether the token is new."""
         return self._renew_token is not None and not self._faults and bool(await self._renew_token())
 
     async def inject(self, faults: Iterable[TrialFault]) -> list[TrialFault]:
@@ -103,7 +109,7 @@ class Tracer:
     async def look_for(self, values: Collection[str]) -> None:
         """Replace the values that give a call `has_request_data`, from the next `inject` or `refresh` on.
 
-        Only the first `MAX_SOUGHT_VALUES` of a suitable length count. No values end the search.
+        Only the first `MAX_SOUGHT_VALUES` of a suitable length count. An empty collection ends the search.
         """
         suitable = (value for value in values if MIN_SOUGHT_VALUE_LENGTH <= len(value) <= MAX_SOUGHT_VALUE_LENGTH)
         self._sought_values = tuple(itertools.islice(suitable, MAX_SOUGHT_VALUES))

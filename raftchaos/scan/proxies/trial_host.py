@@ -23,7 +23,7 @@ from raftchaos.scan.proxies.messages import TrialCommand, TrialReply
 from raftchaos.scan.proxies.recorder import CallRecorder, call_weight
 
 MAX_CALLS_PER_REPLY: Final = 1_000
-"""A call takes about 300 bytes, so this many fit into a control frame."""
+"""The limit on the calls in one reply. A call takes about 300 bytes, so this many fit into a control frame."""
 _DIGEST_KEY_BYTES: Final = 16
 _SEED: Final = 0
 """The seed of all faults, so that a replay makes the same random choices as the scan before it."""
@@ -107,7 +107,10 @@ class TrialHost:
         return TrialReply(trace=merge_traces(traces), has_more=has_more)
 
     def _prepare(self, definitions: Sequence[TrialFault], proxies: Collection[str]) -> dict[str, _HostedFault]:
-        """Return exactly these faults. One that is already active keeps its state and the calls that it holds."""
+        """Return the faults for some definitions by their IDs, without making them active.
+
+        A fault that is already active keeps its state and the calls that it holds.
+        """
         wanted_ids = {definition.id for definition in definitions}
         prepared = {fault_id: hosted for fault_id, hosted in self._active.items() if fault_id in wanted_ids}
         for definition in definitions:
