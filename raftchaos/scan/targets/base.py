@@ -50,7 +50,10 @@ class ServiceTarget(Target, Lifecycle, Protocol):
         """Return whether the service accepts connections."""
 
     def prepare_signal(self) -> None:
-        """Find the processes that get a signal. That takes too long to be done while a call is held."""
+        """Find the processes that `signal` will address.
+
+        Call this in advance, because the search takes too long to be done while a call is held.
+        """
 
     async def development_server(self) -> str | None:
         """Return the name of the running server if it is known not to be meant for production, or None."""

@@ -243,7 +243,10 @@ ScannedProgram = ScannedCommand | ComposeService
 
 
 class RelayedSession:
-    """A `ScanSession` whose refusals have reached the sidecar, or have left it, by the time that an exchange ends."""
+    """A `ScanSession` for a Compose service.
+
+    Before an exchange returns, the sidecar has started or stopped refusing connections, as the faults demand.
+    """
 
     def __init__(self, session: ScanSession, service: ComposeService) -> None:
         self._session = session

@@ -47,6 +47,6 @@ def find_other_clients(addresses: Mapping[str, str]) -> tuple[LeftOutService, ..
 
 
 def _is_part_of_a_scan(process: psutil.Process) -> bool:
-    """Return whether a process descends from this one, or may be a proxy, which connects for captured programs."""
+    """Return whether a process descends from this one, or may be a proxy that connects for captured programs."""
     is_raftchaos = any(os.path.basename(word).partition(".")[0] == "raftchaos" for word in process.cmdline())
     return is_raftchaos or any(parent.pid == os.getpid() for parent in process.parents())

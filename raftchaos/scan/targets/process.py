@@ -79,15 +79,15 @@ class LoggedProgram(ABC):
     def __init__(self, arguments: Sequence[str], subject: str) -> None:
         self.arguments = tuple(arguments)
         self.subject = subject
-        """The words by which messages refer to it."""
+        """The words by which messages refer to the program, such as "the command"."""
         self.redactor = Redactor(
             secrets_in(os.environ) + secrets_in_command(arguments) + secrets_in_env_files(Path(), arguments)
         )
-        """Masks the output that errors quote, since those end up in the logs of CI."""
+        """The redactor for the output that errors quote, since errors end up in the logs of CI."""
         self.on_started: Callable[[], Awaitable[None]] | None = None
-        """Is awaited after each start."""
+        """A callback that is awaited after each start."""
         self.on_stopping: Callable[[], None] = lambda: None
-        """Is called before the program is stopped, killed or sent a signal."""
+        """A callback that is called before the program is stopped, killed or sent a signal."""
         self._read_offset = 0
         self._kept_log: Path | None = None
         self._cleanup = contextlib.AsyncExitStack()
@@ -130,7 +130,10 @@ class LoggedProgram(ABC):
         return self._kept_log
 
     def prepare_signal(self) -> None:  # noqa: B027 - A container needs no search.
-        """Find the processes that get a signal. That takes too long to be done while a call is held."""
+        """Find the processes that `signal` will address.
+
+        Call this in advance, because the search takes too long to be done while a call is held.
+        """
 
     def clear_log(self) -> None:
         """Discard the output so far."""
@@ -198,9 +201,12 @@ class LoggedCommand(LoggedProgram):
         self._process: SupervisedProcess | None = None
         self._ca_files = ca_files
         self._environment: dict[str, str] = {}
-        """The process keeps a reference to this, and reads it at each start."""
+        """The environment of the command.
+
+        The supervised process keeps a reference to it, and reads it at each start.
+        """
         self.adjust_environment: Callable[[Mapping[str, str]], Mapping[str, str]] = lambda environment: {}
-        """Returns the variables to change in the environment of each start."""
+        """A callback that returns the variables to change in the environment of each start."""
         self._main_processes: list[psutil.Process] = []
 
     async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
@@ -240,7 +246,7 @@ class LoggedCommand(LoggedProgram):
 
     @property
     def supervisor_pid(self) -> int | None:
-        """The ID of the process from which all of the command's descend, or None if none of those is running."""
+        """The ID of the supervisor, from which all of the command's processes descend, or None if none is running."""
         return None if self._process is None else self._process.supervisor_pid
 
     def processes(self) -> list[psutil.Process]:
@@ -287,7 +293,7 @@ class LoggedCommand(LoggedProgram):
         Like every fault of a scan, this has a lease. The supervisor resumes them if the scan itself is frozen.
 
         Raises:
-            ScanEnded: That has happened, so the block has not run as intended.
+            ScanEnded: The lease has ended within the block, so the processes were resumed too early.
         """
         assert self._process is not None, "the command was started"
         with pause_within_lease(self._process.resume_at), self._suspended():
@@ -345,7 +351,7 @@ class ScannedCommand(LoggedCommand):
         self.is_captured = True
         """Whether connections are captured. It is known once the command has been started."""
         self.sqlite_listener: SqliteListener | None = None
-        """Gets the writing transactions of SQLite. It must be set before the first start."""
+        """The listener for the command's writing SQLite transactions. It must be set before the first start."""
         self._on_notice = on_notice
 
     async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:

@@ -15,8 +15,8 @@ _SHELLS: Final = frozenset({"sh", "bash", "dash", "ash", "zsh", "busybox"})
 def main_processes(process: psutil.Process) -> list[psutil.Process]:
     """Return the topmost processes of a tree that are not wrappers.
 
-    A wrapper leaves the network to another program that it has started. The master of a preforking server is none,
-    since it holds the listening socket or runs the same program as its children.
+    A wrapper leaves the network to another program that it has started. The master of a preforking server is no
+    wrapper, since it holds the listening socket or runs the same program as its children.
     """
     try:
         program = process.exe()

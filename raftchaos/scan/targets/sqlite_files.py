@@ -34,7 +34,10 @@ from raftchaos.scan.targets.process import LoggedCommand
 from raftchaos.scan.targets.sqlite_watcher import Fact
 
 _REPLY_SECONDS: Final = 30.0
-"""How long a watcher may take to start or to exit. It is generous, since that of a container is a container too."""
+"""How long a watcher may take to start or to exit.
+
+This is generous, since a watcher may run in a container of its own.
+"""
 _EXCEPTION_EXIT_CODE: Final = 1
 _ABSOLUTE_PATH: Final = re.compile(r"/[^\s:;,?=\"'\0]+")
 _MAX_NAMED_FOLDERS: Final = 200
@@ -150,7 +153,7 @@ class _WatcherClient:
         async for line in self._process.stdout:
             try:
                 name, path = json.loads(line)
-            except ValueError:  # It is an error message of Python or of Docker.
+            except ValueError:  # The line is an error message of Python or of Docker.
                 self._last_message = line.decode(errors="replace").strip()
                 continue
             if name == Fact.COUNTING:
@@ -170,7 +173,7 @@ class SqliteWatch:
     def __init__(self) -> None:
         self._watchers: list[_WatcherClient] = []
         self._start_watchers: Callable[[], Awaitable[None]] | None = None
-        """Starts the watchers of the program's current instance."""
+        """The function that starts the watchers for the program's current instance."""
         self._ends_with_instance = False
         self._has_unwatched_container = False
         self._cleanup = contextlib.AsyncExitStack()
@@ -274,7 +277,10 @@ class SqliteWatch:
         return watcher
 
     async def _start_container_watcher(self, service: ComposeService, name: str) -> None:
-        """Start a container that shares only the processes of a copy. It ends with that, or with this process."""
+        """Start a watcher in a container that shares only the process namespace of a service's copy.
+
+        The watcher ends with that copy, or with this process.
+        """
         project = service.capture.project
         if "pid" in project.services[name]:
             self._has_unwatched_container = True

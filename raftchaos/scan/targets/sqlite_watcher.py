@@ -1,9 +1,9 @@
 """The SQLite watcher: a process that reports which SQLite databases a service uses, and who writes them.
 
-It only looks, so it cannot change what the service does. It samples the service's descriptors in /proc, and knows a
-database by its header. A request may keep the file open for less than a millisecond, so a sample is also taken whenever
-inotify reports a write to a possible database in one of the service's folders. Neither that event nor a file's time
-tells who has written, but SQLite's write lock does (https://www.sqlite.org/walformat.html#locks).
+The watcher only reads, so it cannot change what the service does. It samples the service's descriptors in /proc, and
+knows a database by its header. A request may keep the file open for less than a millisecond, so a sample is also taken
+whenever inotify reports a write to a possible database in one of the service's folders. Neither that event nor a file's
+time tells who has written, but SQLite's write lock does (https://www.sqlite.org/walformat.html#locks).
 
 A database that is only read, or that is in another folder, causes no event. The timed samples that find it are frequent
 while the service does new work, and rare once it only repeats itself.
@@ -14,7 +14,7 @@ databases of a container, a running service, a worker or a batch job, and those 
 Each line of its input is a JSON array of the name of a public method of `Watcher` and its arguments. It exits at the
 end of the input. Each line of its output is a JSON array of a `Fact` and a path.
 
-It also runs in a container, and therefore needs only the standard library.
+The watcher also runs in a container, and therefore uses only the standard library.
 """
 
 from __future__ import annotations
@@ -35,17 +35,17 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 MAX_DATABASES: Final = 100
-"""A service may have a database for each tenant. Further ones would make no difference to a verdict."""
+"""The limit on reported databases. A service may have one for each tenant, and more would not change a verdict."""
 _MAX_OTHER_FILES: Final = 10_000
 _MAX_FOLDERS: Final = 500
-"""Older kernels allow each user 8,192 inotify watches."""
+"""The limit on watched folders in one search. Older kernels allow each user 8,192 inotify watches."""
 _MAX_FOLDER_ENTRIES: Final = 1_000
 _SKIPPED_FOLDERS: Final = frozenset({".git", "node_modules", "site-packages", "__pycache__", "dev", "proc", "sys"})
 
 _HEADER: Final = b"SQLite format 3\0"
 _SCHEMA_BYTES: Final = 64 * 1024
 _COVERAGE_TABLE: Final = b"CREATE TABLE coverage_schema"
-"""coverage.py keeps its measurements in SQLite, and writes them from within the service."""
+"""The mark of a database of coverage.py, which writes its measurements from within the service, and is ignored."""
 _WRITE_LOCKS: Final = (("", 0x4000_0001), ("-shm", 120))
 """The suffix of a file, and the byte of it that a writer locks: with a rollback journal, and in WAL mode."""
 _FLOCK: Final = struct.Struct("hhqqi4x")
@@ -62,7 +62,10 @@ _RARE_SAMPLES_CPU_SHARE: Final = 0.002
 _NEW_WORK_SECONDS: Final = 20.0
 """How long the timed samples stay frequent. Most requests are first sent within this time of being announced."""
 _MAX_CPU_SHARE: Final = 0.1
-"""Beyond this share of one core, events cause no samples. A busy log file would otherwise keep the watcher running."""
+"""The share of one core beyond which events cause no samples.
+
+A busy log file would otherwise keep the watcher running.
+"""
 _FREE_CPU_SECONDS: Final = 1.0
 _MIN_PAUSE_SECONDS: Final = 0.002
 _MAX_PAUSE_SECONDS: Final = 1.0
@@ -73,7 +76,7 @@ class Fact(enum.StrEnum):
     """An observation about a database. Each is reported once."""
 
     OPENED = "opened"
-    """The service has had it open in a mode that allows writing. That is also how most programs read."""
+    """The service has had the database open in a mode that allows writing. Most programs also read in that mode."""
     CHANGED = "changed"
     LOCKED_BY_SERVICE = "locked_by_service"
     LOCKED_BY_OTHER = "locked_by_other"
@@ -94,7 +97,7 @@ class _ProcessTree:
         """Return whether a process belongs to the tree, or None if it has exited before that was known."""
         if pid in self._roots:
             return True
-        if pid <= 0:  # It is in another namespace.
+        if pid <= 0:  # The process is in another PID namespace.
             return False
         if pid not in self._is_member:
             try:
@@ -172,7 +175,7 @@ class _FolderEvents:
             return False
         try:
             is_database = _is_database(path)
-        except OSError:  # It has been deleted, or this user may not read it.
+        except OSError:  # The file has been deleted, or this user may not read it.
             return True
         if is_database is False:
             _remember(path, self._other_files)
@@ -187,7 +190,7 @@ class Watcher:
         self._root = ""
         self._service = _ProcessTree(())
         self._facts: dict[str, set[Fact]] = {}
-        """What has been reported about each database, by its path."""
+        """The facts that have been reported about each database, by its path."""
         self._other_files: set[str] = set()
         self._counts_since_ns: int | None = None
         self._events = _FolderEvents()
@@ -285,7 +288,8 @@ class Watcher:
         for pid in pids:
             for link, path in _open_files(pid):
                 if path not in self._facts and path not in self._other_files and len(self._facts) < MAX_DATABASES:
-                    with contextlib.suppress(OSError):  # It has been closed or deleted, or this user may not read it.
+                    # The file has been closed or deleted, or this user may not read it.
+                    with contextlib.suppress(OSError):
                         self._examine(link, path)
 
     def _examine(self, link: str, path: str) -> None:
@@ -332,7 +336,7 @@ def _open_files(pid: int) -> Iterator[tuple[str, str]]:
     """Yield the link in /proc and the path of each file that a process has open."""
     try:
         descriptors = os.listdir(f"/proc/{pid}/fd")
-    except OSError:  # It has exited, or belongs to another user.
+    except OSError:  # The process has exited, or belongs to another user.
         return
     for descriptor in reversed(descriptors):  # The latest one is the most likely to be closed soon.
         link = f"/proc/{pid}/fd/{descriptor}"

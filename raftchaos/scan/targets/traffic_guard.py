@@ -36,7 +36,7 @@ _MAX_RECORDED: Final = 500
 """The number of destinations and kinds that are remembered. A browser may call hundreds of hosts."""
 
 AskPermission = Callable[[Sequence[Traffic]], Awaitable[bool]]
-"""Returns whether the user lets the scan repeat this traffic."""
+"""A function that asks whether the user lets the scan repeat some traffic."""
 
 
 class TrafficGuard:
@@ -52,16 +52,16 @@ class TrafficGuard:
         self.flows = TrafficRelay(Sender.FLOW, self._allowed, self._admit)
         self.service.settings += plan.command
         self.ask: AskPermission | None = None
-        """Asks the user. Without it, all traffic that the plan does not allow is refused."""
+        """The function that asks the user. Without it, all traffic that the plan does not allow is refused."""
         self.on_blocked: Callable[[], None] = lambda: None
-        """Is called when traffic was kept from passing."""
+        """A callback that is called when traffic has been blocked."""
         self.waited_seconds = 0.0
         """The time that `check` has taken."""
         self.unallowed: list[Traffic] = []
         """The traffic that lacks permission, in the order of its appearance."""
         self._passed: dict[Traffic, None] = {}
         self._names: dict[str, str] = {}
-        """The destinations by which the user knows those that the traffic has not named."""
+        """The host name of each destination that the traffic has shown only as an IP address, if one is known."""
         self._sees_later_work = plan.starts_program
         self._is_dry_run = plan.is_dry_run
         self.has_begun_trials = False
@@ -137,7 +137,10 @@ class TrafficGuard:
 
     @contextlib.contextmanager
     def first_runs(self) -> Iterator[None]:
-        """Let all traffic pass during the block. It must inject no fault, and call `check` before it repeats any."""
+        """Let all traffic pass during the block.
+
+        The block must inject no fault, and must call `check` before it repeats any traffic.
+        """
         self._is_enforcing = False
         try:
             yield
@@ -161,7 +164,7 @@ class TrafficGuard:
         return RaftchaosError(message, hint=advise_on_traffic(named))
 
     def with_traffic(self, captured: Sequence[UntouchedDestination]) -> tuple[UntouchedDestination, ...]:
-        """Add the names and the traffic to the service's destinations without a proxy, and those of the flows."""
+        """Return all destinations without a proxy, of the service and of the flows, with their names and traffic."""
         by_address = {entry.address: entry for entry in captured}
         entries: dict[tuple[str, str], UntouchedDestination] = {}
         replaced = set()
