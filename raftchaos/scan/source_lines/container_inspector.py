@@ -1,4 +1,7 @@
-"""A view into the copies of a Compose service and of its workers. The hooks reach them through bind mounts."""
+"""Reads the output, the stacks and the source files of a Compose service and its workers.
+
+The hooks reach their containers through bind mounts.
+"""
 
 from __future__ import annotations
 
@@ -76,16 +79,25 @@ class ContainerInspector:
 
 
 class _InspectedCopy:
-    """A container. It shows a file by its path in the project, if the project has the same file."""
+    """An inspected container.
+
+    A source file is reported by its path in the project, if the project has the same file.
+    """
 
     def __init__(self, capture: ComposeCapture, project: Project) -> None:
         self._capture = capture
         self._project = project
         self.hooks: HookFolder | None = None
-        """Each container has its own, because replies are named after process IDs."""
+        """The folder with this container's hooks.
+
+        Each container has its own, because replies are named after process IDs.
+        """
         self.seen_files: set[str] = set()
         self._thread_stacks: set[Stack] = set()
-        """One of them may show which package is the application in another, of an earlier snapshot."""
+        """The stacks of threads from all snapshots.
+
+        One of them may show which package is the application in a stack of an earlier snapshot.
+        """
         self._sources: dict[str, bytes | None] = {}
 
     @property
@@ -102,7 +114,7 @@ class _InspectedCopy:
 
     async def stacks(self, command_words: frozenset[str]) -> Sequence[Stack] | None:
         assert self.hooks is not None, "the hooks are installed"
-        # The process IDs of a container mean nothing here.
+        # The process IDs of a container cannot be looked up on this machine.
         stacks = await self.hooks.snapshot(is_running=lambda pid: True)
         self.seen_files |= candidate_files(stacks or (), command_words)
         self._thread_stacks.update(stack for stack in stacks or () if stack.created_at is None)

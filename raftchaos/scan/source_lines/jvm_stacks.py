@@ -29,13 +29,16 @@ _FRAME: Final = re.compile(r"\tat (?P<type>[\w.$]+)\.(?P<method>[\w$<>]+)\((?:\S
 _SOURCE_SUFFIXES: Final = (".java", ".kt", ".scala", ".groovy")
 _SKIPPED_FOLDERS: Final = frozenset({"node_modules", "site-packages"})
 _MAX_FOLDERS: Final = 20_000
-"""This bounds the search for sources if the scan runs in a home directory."""
+"""The limit on the folders that are searched for sources, in case the scan runs in a home directory."""
 _TIMEOUT_SECONDS: Final = 5.0
 _ATTACH_SOCKET: Final = "/tmp/.java_pid{}"
 _THREAD_DUMP_REQUEST: Final = b"1\0threaddump\0\0\0\0"
 """The version of the protocol, the operation, and its three empty arguments."""
 _MAX_DUMP_BYTES: Final = 16 * 1024 * 1024
-"""Enough for a thousand threads with 150 frames each. The threads after that are left out."""
+"""The limit on the size of a thread dump.
+
+It is enough for a thousand threads with 150 frames each. Further threads are left out.
+"""
 _MAX_JCMD_OUTPUT_BYTES: Final = 1_000
 _QUICK_START_OPTIONS: Final = ("-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC")
 _NO_ATTACH_OPTIONS: Final = ("-Xrs", "-XX:+ReduceSignalUsage", "-XX:+DisableAttachMechanism")

@@ -1,4 +1,4 @@
-"""A view into a local command: its output, the stacks of its processes, and its source files.
+"""Reads the output of a local command, the stacks of its processes, and its source files.
 
 Python and Node.js load a file from `hooks`, which polls a folder that only this user can enter. The link `request`
 names the number of the wanted snapshot, or 0, and each process answers in `PID.json`. Unlike a socket, files survive a

@@ -111,7 +111,8 @@ def _named_packages() -> list[str]:
     """Return the loaded packages that the command of this process names. The scan may only know a script around it."""
     names = [os.path.basename(str(argument)) for argument in getattr(sys, "argv", ())]
     names += [name.partition("_")[0] for name in names[:1]]  # The package `shop` may install `shop_server`.
-    names.append(getattr(sys.modules.get("__main__"), "__package__", None) or "")  # It is that of `python -m`.
+    # This is the package that `python -m` has named.
+    names.append(getattr(sys.modules.get("__main__"), "__package__", None) or "")
     words = {name.replace(":", ".").partition(".")[0] for name in names}
     return sorted(word for word in words if word in sys.modules)
 
@@ -209,7 +210,10 @@ def _reply(number: int) -> None:
 
 
 def _remove_replies_of_ended_processes() -> None:
-    """Keep the scan from waiting for them. It cannot see into a container, where RQ forks a process for each job."""
+    """Delete the replies of processes that have ended, so that the scan does not wait for them.
+
+    The scan cannot see the processes in a container, where RQ forks one for each job.
+    """
     import contextlib
 
     for name in os.listdir(_EXCHANGE_FOLDER) if os.path.exists(f"/proc/{os.getpid()}") else ():
