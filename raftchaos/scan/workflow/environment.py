@@ -91,7 +91,10 @@ class ScanEnvironment:
         return proxies
 
     async def _announce_unreachable_dependencies(self) -> None:
-        """Name the proxies that lead nowhere. That is no error, since the dependency may start with the service."""
+        """Warn of the named proxies whose dependency accepts no connection.
+
+        This is no error, since the dependency may start with the service.
+        """
         answers = await asyncio.gather(*(is_reachable(proxy.upstream) for proxy in self.plan.proxies))
         for proxy, has_accepted in zip(self.plan.proxies, answers, strict=True):
             if not has_accepted:
@@ -146,7 +149,10 @@ class ScanEnvironment:
         self._secret_sources.append(source)
 
     def secrets(self) -> list[str]:
-        """Return the values that no output may show. The logins and the user's flows precede the first trial."""
+        """Return the values that no output may show.
+
+        All are known before the first trial, since the logins and the user's flows precede it.
+        """
         secrets = known_secrets(self.plan, self.declared_requests)
         for source in self._secret_sources:
             secrets += source()
@@ -165,7 +171,10 @@ class ScanEnvironment:
     # ---- SQLite
 
     def _name_of_database(self, path: str) -> str:
-        """Return the name of a SQLite file as a dependency. Fingerprints contain it, and use colons themselves."""
+        """Return the name of a SQLite file as a dependency.
+
+        The name has no colon, which separates the parts of a fingerprint.
+        """
         (name,) = self.public_names([local_name(path)])
         return name.replace(":", "_")[-limits.MAX_PROXY_NAME_LENGTH :]
 

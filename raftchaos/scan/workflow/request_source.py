@@ -73,7 +73,7 @@ class ServiceRequests:
         self._api = api
         self._started_at = self._guard.scan_clock()
         self.working = [request for request in given if request.name not in self._failures]
-        """Those of the given requests that are scanned."""
+        """The user's requests and sequences whose first send has not failed, and that are therefore scanned."""
         self.maker = None if api is None else self._create_maker(api)
         self.own_names = {request.name for request in given}
         """The names of the user's own requests and steps."""
@@ -258,7 +258,7 @@ class ServiceRequests:
         return {request.name: first_sends[request.name] for request in requests if request.name in first_sends}
 
     async def _before_operation(self, operation: Operation) -> None:
-        """Report the progress, and make sure that the next request may be sent, and would not fail for nothing."""
+        """Before an operation is sent, check that the service runs and its traffic is allowed. Report the progress."""
         assert self.maker is not None, "only the maker sends operations"
         assert self._api is not None, "the maker has a document"
         program = self._environment.program

@@ -168,7 +168,8 @@ class Scan:
         refuse_proxies_of_service(self._plan.proxies, self._startup.origins)
         async with contextlib.AsyncExitStack() as cleanup:
             proxies = await environment.open(cleanup)
-            cleanup.push_async_callback(self._announce_data_left_behind)  # It runs after the clean-up of the flows.
+            # This callback runs after the clean-up of the flows.
+            cleanup.push_async_callback(self._announce_data_left_behind)
             flows = await self._startup.open_flows(cleanup)
             if self._plan.is_dry_run:
                 await self._startup.start(flows)
@@ -355,7 +356,7 @@ class Scan:
         return await self._finish(session, result, flows)
 
     def _cancel_on_danger(self, cancel: Callable[[], None]) -> None:
-        """End the trials at traffic that is not allowed, a change of an existing record, or a failure of a sidecar."""
+        """Call `cancel` at traffic that is not allowed, a change of an existing record, or a failure of a sidecar."""
         environment = self._environment
         environment.guard.on_blocked = cancel
         environment.guard.enforce()
@@ -414,7 +415,7 @@ class Scan:
         return [] if result.is_replay else [proxy.name for proxy in self._plan.proxies if proxy.name not in used_names]
 
     async def _with_reason_for_ending(self, result: ScanResult) -> ScanResult:
-        """Say what has cancelled the engine, and note the error that explains an early end."""
+        """Return the result with the data left behind and the reason for an early end, and set `workload_error`."""
         source = self.source
         if source is not None and source.maker is not None:
             data = await source.data_left_behind(self._knowledge)

@@ -36,14 +36,17 @@ from raftchaos.scan.workloads.openapi.service import AskToken, DocumentedService
 from raftchaos.scan.workloads.requests import Service
 
 _WAITING_NOTICE_SECONDS: Final = 5.0
-"""Most services are ready sooner, so that their users see no notice."""
+"""The wait for the service after which the user gets a notice. Most services are ready sooner."""
 _FIRST_CONNECTION_SECONDS: Final = 2.0
 """How long a service without any dependency so far may take to connect to one, in the work after a response."""
 _CONNECTION_POLL_SECONDS: Final = 0.1
 
 
 class Startup:
-    """The time before the first fault. Raises `UsageError` if the plan's requests or its document are unusable."""
+    """The start of a scan's program, and all else that precedes the first fault.
+
+    The constructor raises `UsageError` if the plan's requests or its OpenAPI document are unusable.
+    """
 
     def __init__(self, environment: ScanEnvironment) -> None:
         plan = environment.plan
@@ -84,7 +87,7 @@ class Startup:
         """Start the program if there is one, and return the service with its first requests, or the batch job.
 
         Raises:
-            ScanNotStarted: It does not work without faults, or has no dependency.
+            ScanNotStarted: The service or the batch job does not work without faults, or has no dependency.
             UsageError: The command cannot be started, or the OpenAPI document is unusable.
         """
         environment = self._environment
@@ -202,7 +205,8 @@ class Startup:
         try:
             await self._wait_until_listening(flows, deadline)
             environment.sqlite_databases.is_following = True
-            await environment.guard.check(awaits_later_work=False)  # Its start may have connected to production.
+            # The service may have connected to production while it started.
+            await environment.guard.check(awaits_later_work=False)
             deadline += environment.guard.waited_seconds
             if self.api is not None:
                 await self._load_document(self.api, flows, deadline)
@@ -250,7 +254,10 @@ class Startup:
         self._environment.on_notice(RequestStillFails(request, outcome.detail, timeout_seconds))
 
     async def _load_document(self, api: DocumentedService, flows: ServiceFlows, deadline: float) -> None:
-        """Load the document once the service works. If it does not say where that is, take the port that responds."""
+        """Load the OpenAPI document once the service works.
+
+        If no origin is known, use the service's only port that responds.
+        """
         if not self.origins:
             self.origins = await flows.responding_origins()
             if len(self.origins) != 1:
