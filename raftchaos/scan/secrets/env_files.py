@@ -14,9 +14,12 @@ from raftchaos.scan.secrets.redaction import secrets_in
 
 _NAME_PATTERNS: Final = (".env", ".env[._-]*", "*.env", ".envrc", ".flaskenv")
 _USUAL_NAMES: Final = (".env.local", ".env")
-"""Most loaders read these two, and let the first override the second."""
+"""The env files that most loaders read. The first overrides the second."""
 _TEMPLATE_NAME: Final = re.compile(r"(?i)(?<![a-z])(?:example|sample|template|tmpl|tpl|dist|schema)(?![a-z])")
-"""A template has placeholders such as `password`. Masking those would remove ordinary words from a report."""
+"""The names of templates, which are not read.
+
+Masking their placeholders, such as `password`, would remove ordinary words from a report.
+"""
 
 
 def secrets_in_env_files(folder: Path, command: Sequence[str] = ()) -> list[str]:
@@ -25,7 +28,7 @@ def secrets_in_env_files(folder: Path, command: Sequence[str] = ()) -> list[str]
 
 
 def settings_in_env_files(folder: Path, command: Sequence[str] = ()) -> list[dict[str, str]]:
-    """Return the variables of each of those files, with the file first that most likely applies."""
+    """Return the variables of each env file of a folder or a command, with the file first that most likely applies."""
     return [_variables_in(text) for text in _read_env_files(folder, command)]
 
 

@@ -16,7 +16,10 @@ from typing import Final
 from urllib.parse import unquote_to_bytes
 
 _MAX_LAYERS: Final = 3
-"""Enough for the `repr` of a URL within a JSON log. The work grows exponentially with this number."""
+"""The number of nested encodings that are decoded.
+
+It is enough for the `repr` of a URL within a JSON log. The work grows exponentially with this number.
+"""
 _CONTROL_CHARACTERS: Final = dict(zip("abefnrtv", "\a\b\x1b\f\n\r\t\v", strict=True))
 
 Span = tuple[int, int]

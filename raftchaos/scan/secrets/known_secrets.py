@@ -18,7 +18,10 @@ from raftchaos.scan.secrets.env_files import secrets_in_env_files
 from raftchaos.scan.secrets.redaction import Redactor, secrets_in, secrets_in_command
 
 _MIN_VALUE_LENGTH: Final = 8
-"""A shorter value of a request is usually a word such as `orders`. It counts only if it is named like a credential."""
+"""The length from which any value of a request counts as a secret.
+
+A shorter value is usually a word such as `orders`, and counts only if it is named like a credential.
+"""
 
 
 def known_secrets(plan: ScanPlan, requests: Iterable[DeclaredRequest]) -> list[str]:

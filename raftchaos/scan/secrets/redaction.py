@@ -19,7 +19,10 @@ _MASK: Final = "…"
 _MIN_SECRET_LENGTH: Final = 4
 _MAX_LINE_LENGTH: Final = 200
 _MAX_EXAMINED_LENGTH: Final = 2_000
-"""This bounds the time that the patterns take. A value that is cut off there is masked up to the end."""
+"""The length of a line that is examined, which bounds the time that the patterns take.
+
+A value that is cut off there is masked up to the end.
+"""
 _CREDENTIAL_WORD: Final = r"(?:pass|pwd|secret|token|key|auth|cookie|credential|signature|session.?id)"
 _URL_PASSWORD: Final = re.compile(r":(?!//)([^\s@]\S*)@")
 _INLINE_CREDENTIAL: Final = re.compile(
@@ -30,9 +33,9 @@ _ASSIGNED_CREDENTIAL: Final = re.compile(rf"""(?i){_CREDENTIAL_WORD}\w{{0,20}}(?
 _CREDENTIAL_OPTION: Final = re.compile(rf"(?i)[\w.-]*(?:{_CREDENTIAL_WORD}|hook[\w-]*)\w{{0,20}}")
 """The name of an option that takes a credential, unlike `--password-file`."""
 _URL_PATH: Final = re.compile(r"https?://[^/\s]+(/[^\s?#]{7,})")
-"""A shorter path, such as `/hook`, has no room for a token."""
+"""A URL whose path is long enough to hold a token, unlike `/hook`."""
 _PATH_TOKEN: Final = re.compile(r"[^/]{16,}")
-"""A shorter segment of a path is usually a word, such as `notifications`."""
+"""A segment of a path that is long enough to be a token. A shorter one is usually a word, such as `notifications`."""
 _SWITCH_VALUES: Final = frozenset({"true", "false", "none", "null"})
 """The values of settings such as AUTH_ENABLED, which are only named like credentials."""
 _BASIC_CREDENTIALS: Final = re.compile(r"(?ai)basic ((?:[a-z\d+/]{4})*(?:[a-z\d+/]{2}==|[a-z\d+/]{3}=)?)")
@@ -144,7 +147,10 @@ def _mask(secrets: Collection[str], text: str) -> str:
 
 
 def _mask_quoted(match: re.Match[str]) -> str:
-    """Mask all from the first quotation mark to the last. Logs nest quotes without escapes, so pairs mean little."""
+    """Mask everything from the first quotation mark to the last.
+
+    Logs nest quotes without escapes, so the marks cannot be paired reliably.
+    """
     text = match[0]
     marks = [mark for mark in "\"'`" if mark in text]
     phrase = _NETWORK_ERROR.search(text)
