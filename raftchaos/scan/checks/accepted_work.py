@@ -48,7 +48,10 @@ _MAY_RESUME_LATER: Final = NotTested(
     GapKind.UNTESTED,
 )
 _STOP_DURING_WORK: Final = Restart(is_kill=False, job_state=JobState.RUNNING)
-"""After status 202, the deployment has this trial, also for work that takes many seconds."""
+"""A graceful stop while a job is running.
+
+After status 202, the deployment's restart trial covers this case, also for work that takes many seconds.
+"""
 
 
 # ---- Work that status 202 has promised

@@ -74,7 +74,7 @@ class CacheRequired(Evidence, frozen=True, tag="cache_required"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    """Return the trials for each role that a call may have. Only a call that is not regular can have two."""
+    """Return the trials for a call as a cache's source, lookup or invalidation. An irregular one can be two."""
     items: list[Trial | Exemption] = []
     if not call.is_regular and (call.kind is CallKind.READ or may_write(call.example)):
         items += _plan_source(profile, call)
@@ -115,7 +115,8 @@ def _plan_invalidation(profile: RequestProfile, call: DistinctCall, knowledge: K
         readers = interruptions.readers_of(call.dependency, knowledge)
         for failure in faults.lasting_failures(profile, call):
             past = knowledge.past.get(failure.key)
-            if past is None or not past.outcome.is_good:  # Only a failure that is ignored needs a closer look.
+            if past is None or not past.outcome.is_good:
+                # The value is read back only if the request has succeeded despite the failure.
                 yield failure
             else:
                 yield interruptions.read_back(failure, readers) if readers else NOT_VISIBLE
@@ -143,7 +144,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     call = profile.all_calls.get((trial.dependency, trial.call))
     if call is not None and call.occurrence is Occurrence.AFTER_START:
         return _judge_first_send(history, profile, call, knowledge)
-    wrong = history.wrong_responses  # It is None if no responses could be compared.
+    wrong = history.wrong_responses  # None if no responses could be compared.
     if trial.procedure is ProcedureName.REFILL and wrong != ():
         return _cached(history, "poisoned", wrong, knowledge) if wrong else NOT_COMPARABLE
     if trial.procedure is ProcedureName.SEND and trial.only_for == _NAME:
@@ -180,7 +181,10 @@ def _judge_forced_miss(history: History, profile: RequestProfile, knowledge: Kno
 
 
 def _judge_first_send(history: History, profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Judgment:
-    """Judge a cache in the service's memory. A value that has merely changed may be due to the restart."""
+    """Judge whether a failure in the first send after a start has left a wrong value in an in-memory cache.
+
+    Only a missing value is a weakness, since a value that has merely changed may be due to the restart.
+    """
     later_calls = (*history.calls, *history.later_calls)
     if any(call_key(other) == call.key and other.outcome is CallOutcome.ANSWERED for other in later_calls):
         return None

@@ -113,9 +113,13 @@ def _follows_outside_write(call: DistinctCall, profile: RequestProfile) -> bool:
 
 
 def _late_replies(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge, *, is_commit_point: bool) -> Plan:
-    """Yield the trial that shows how a request has got over a held call, as by a retry that only a timeout causes."""
+    """Yield a trial that delays the reply to a call, if the writing request has succeeded despite a held call.
+
+    The request may have retried after a timeout, which no other fault provokes.
+    """
     holds = [past for past in knowledge.past_at_call(call.dependency, call.name) if past.trial.request == profile.name]
-    if is_commit_point and not profile.is_concurrent:  # Its client is held only once, perhaps at another call.
+    if is_commit_point and not profile.is_concurrent:
+        # The client library of such a request is tested with only one held call, which may be another call.
         holds = holds or [past for past in knowledge.held_call_trials if past.trial.dependency == call.dependency]
     if profile.writes and any(past.trial.procedure is ProcedureName.HOLD and past.outcome.is_good for past in holds):
         yield from [
@@ -124,7 +128,9 @@ def _late_replies(profile: RequestProfile, call: DistinctCall, knowledge: Knowle
 
 
 def _is_idempotent(write: Call, profile: RequestProfile) -> bool:
-    """Return whether any retry changes nothing. One may have a new key or, after WATCH, a newly computed value.
+    """Return whether no retry of a write can change anything.
+
+    A retry may have a new key or, after WATCH, a newly computed value, so such writes do not qualify.
 
     A trigger runs again even for a write that changes nothing.
     """
@@ -193,7 +199,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             evidence=WriteRepeated(times_sent, has_key, acknowledged_write=write.name),
             cause=f"{write.proxy}:{write.name}:resent",
             call=write,
-            # One idempotency key also ends the duplicate after a lost reply. A message has none.
+            # The fix, an idempotency key, also prevents the duplicate after a lost reply. A message has no such key.
             symptom_of=("transaction_conflict",) if write.is_message else ("transaction_conflict", CHECK.name),
             spans_dependencies=True,
         )
@@ -228,7 +234,8 @@ def _comes_from_outbox(write: Call, comparison: EffectComparison, knowledge: Kno
     polled = {resource_of(call) for call in knowledge.background.calls}
     profile = comparison.profile
     marks = [call for call in profile.last_calls if comparison.has_failed(call)]
-    if write.fault_ids:  # Without a reply, a relay does not get as far as the mark. A request is no relay.
+    if write.fault_ids:
+        # A relay that gets no reply never marks the row as delivered. Only work after the response can be a relay.
         later_keys = {usual.key for usual in profile.effect if usual.seconds_after_response is not None}
         is_later = is_outside_write(write) and call_key(write) in later_keys
         marks = [call for call in profile.last_calls if is_later and call.started_at > profile.last_responded_at]

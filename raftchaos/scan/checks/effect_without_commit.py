@@ -63,7 +63,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield _MAY_BE_UNRELATED
     else:
         for point in points:
-            # The reactions to these failures are the evidence for the trials at the call itself.
+            # The trials at `call` are judged by how the request reacts to the failures of these other calls.
             for other in (*external_calls, profile.all_calls[call_key(point.writes[0])]):
                 yield faults.lasting_failures(profile, other)[0]
             yield from interruptions.lasting_failures(profile, call, **(point.selector if point.call == call else {}))
@@ -120,7 +120,7 @@ def _has_record(effects: Effects, profile: RequestProfile, knowledge: Knowledge)
     """Return whether the request may have stored something from which the effect can be completed or undone."""
     # A write that has changed nothing counts too, since the record then exists already.
     writes = (write for transaction in (*effects.committed, *effects.unknown) for write in transaction.writes)
-    # What a reading request writes too, such as the time of the last visit, is no record of this one.
+    # A write that reading requests make too, such as the time of the last visit, does not record the effect.
     return any(
         traits_of(write.protocol).is_database or (write.is_idempotent and knowledge.needs(profile.name, write))
         for write in writes
@@ -129,7 +129,7 @@ def _has_record(effects: Effects, profile: RequestProfile, knowledge: Knowledge)
 
 
 def _announces_success(effect: Call, trial: Trial, knowledge: Knowledge) -> bool:
-    """Return whether the request has left the effect's dependency alone when one of its writes has failed for good."""
+    """Return whether the effect only announces a success: in a trial in which a write kept failing, it was not sent."""
     write_names = names_of(filter(may_write, knowledge.profiles[trial.request].last_calls))
     return any(
         past.trial.impact is Impact.LASTING_FAILURE

@@ -31,7 +31,7 @@ from raftchaos.scan.wording.sentences import request_label
 
 _NAME: Final = "empty_result"
 _TRUNCATED_BYTES: Final = 1
-"""No JSON object, list or string is valid at this length."""
+"""The length to which a reply is cut. No JSON object, list or string is valid at this length."""
 _CONFIRMATIONS: Final = (HTTPStatus.CREATED, HTTPStatus.ACCEPTED, HTTPStatus.NO_CONTENT)
 """The statuses that tell the result by themselves, so that a success is true even without the body."""
 _RETURNS_NO_DATA: Final = NotApplicable("returns_no_data", "the call fetches no data, or the request returns none")
@@ -101,13 +101,13 @@ def _announces_failure(content: Content, usual: StableContent) -> bool:
 
 
 def _is_empty(content: Content, normal: Content) -> bool:
-    """Return whether only flags and zeros are left, or the numbers of a page whose total has become zero."""
+    """Return whether a response has no data: it has no text, and its numbers are all zero or one has become zero."""
     has_zero_total = bool(content.zero_paths - normal.zero_paths)
     return not content.text_paths and (content.number_paths == content.zero_paths or has_zero_total)
 
 
 def _doubt_about_cut_reply(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> NotTested | None:
-    """Return why a success after a cut reply may be right: the request may neither need the call nor parse it."""
+    """Return why a success after a cut reply may be correct, or None if the request needs and parses the reply."""
     failure = knowledge.past.get(faults.lasting_failures(profile, call)[0].key)
     if failure is None or failure.outcome.is_good:
         return MAY_BE_DEGRADED

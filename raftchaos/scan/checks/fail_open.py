@@ -95,7 +95,7 @@ def _is_read(call: Call) -> bool:
 
 
 def _overwrites_beside(later: Call, earlier: Call) -> bool:
-    """Return whether an HTTP write is followed by one that destroys another object of the same collection.
+    """Return whether an HTTP write is followed by one that overwrites or deletes another object of its collection.
 
     A PUT does that if it always goes to the same path. One to a new ID each time creates an object.
     """
@@ -133,7 +133,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     else:
         lost_keys = {write.key for write in comparison.missing}
         overwrite = next((write for write in comparison.later_writes if _overwrites_beside(write, failure)), None)
-        # A copy of the old content cannot have the request's new data.
+        # A failed write that has the request's new data cannot have been a backup of the old content.
         if overwrite is None or call_key(failure) not in lost_keys or failure.has_request_data:
             return None
         evidence = OverwrittenWithoutCopy(overwrite.name, history.outcome)

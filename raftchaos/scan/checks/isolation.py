@@ -55,7 +55,7 @@ class OtherRequestsBlocked(Evidence, frozen=True, tag="other_requests_blocked"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    # Those without any call come first, because nothing else can be blamed if they are blocked.
+    # Bystanders that make no calls come first, because nothing else can be blamed if they are blocked.
     bystanders = knowledge.independent_of(call.dependency)
     if not profile.is_first_call(call):
         yield WHOLE_DEPENDENCY

@@ -58,7 +58,9 @@ def judge(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
 
 
 def _missing_job_writes(comparison: CopyComparison, held: Call, released_at: float) -> list[Anomaly]:
-    """Return what has followed the job in only some serial runs, if a worker has looked for its data too early.
+    """Return the job's missing writes as anomalies, if a worker has looked for its data before the commit.
+
+    A write counts if it has followed the job in any serial run.
 
     A worker that sometimes overtakes the commit without any fault has no work on which all runs agree.
     """

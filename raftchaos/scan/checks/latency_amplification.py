@@ -72,12 +72,13 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if not trial.has_fault("latency") or trial.call:
         return None
     calls = [call for call in history.calls if call.proxy == trial.dependency and profile.distinct_call(call)]
-    calls = [call for call in calls if call.started_at < history.responded_at]  # Later ones do not delay it.
+    # Calls that start after the response do not delay it.
+    calls = [call for call in calls if call.started_at < history.responded_at]
     length = _longest_sequence(calls)
     repeated = _most_repeated(calls)
     if length < _MIN_SEQUENTIAL_CALLS or _longest_sequence(repeated) < _MIN_REPETITIONS:
         return None if history.outcome.is_good else _ENDED_EARLY
-    typical = repeated[len(repeated) // 2]  # The first and the last may be outside of the loop.
+    typical = repeated[len(repeated) // 2]  # The first and the last of these calls may be outside of the loop.
     evidence = SequentialCalls(length, _ADDED_LATENCY_SECONDS, repeated_call=typical.name, repetitions=len(repeated))
     return Weakness(harms.SLOW, evidence, profile.name, call=typical)
 

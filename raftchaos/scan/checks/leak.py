@@ -38,7 +38,10 @@ from raftchaos.scan.wording.sentences import describe_deviations, describe_outco
 
 _NAME: Final = "leak"
 _MIN_LEAKED_CONNECTIONS: Final = 32
-"""A sound pool does not grow by this many under a load of eight, and then again when the trial is repeated."""
+"""The smallest number of additional open connections that counts as a leak.
+
+A sound pool does not grow by this many under eight concurrent requests, and then again when the trial is repeated.
+"""
 _CARRIES_NO_DATA: Final = NotApplicable("carries_no_data", "the check fails the calls that read or write")
 TOO_FEW_FAILURES: Final = NotTested(
     "too_few_failures",
@@ -166,7 +169,7 @@ def judge_transaction(history: History, profile: RequestProfile, knowledge: Know
         ]
         if not writes or not traits_of(writes[0].protocol).is_sql:
             continue
-        # A poller may take the connection before the next request does. It shows only by its BEGIN.
+        # A poller may take the connection before the next request does. Only its BEGIN reveals the poller.
         is_inherited = any(
             call.started_at > history.responded_at if call.kind is CallKind.BEGIN else call.id in later_ids
             for call in transaction.calls

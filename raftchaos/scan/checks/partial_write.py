@@ -135,7 +135,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 
 def _stored_data(transaction: Transaction, profile: RequestProfile) -> list[Call]:
-    """Return the writes of a transaction, without its notifications. Those look like any heartbeat of a worker."""
+    """Return the stored writes of a transaction, without notifications, which look like a worker's heartbeats."""
     writes = stored_writes(transaction.calls)
     return [write for write in writes if surely_writes(write, profile) and not is_live_notification(write)]
 

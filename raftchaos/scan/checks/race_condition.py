@@ -155,7 +155,8 @@ def _write_of_both_winners(comparison: CopyComparison) -> Call | None:
     shared_writes = [
         write.example for write in essential if serial_counts[write.key] < 2 * write.count <= race_counts[write.key]
     ]
-    return min(shared_writes, key=_is_insert, default=None)  # An update is more likely to be the edit.
+    # An update is more likely than an insert to be the write that the two copies compete for.
+    return min(shared_writes, key=_is_insert, default=None)
 
 
 def _is_lost_edit(shared_write: Call, comparison: CopyComparison) -> bool:
@@ -204,7 +205,10 @@ def judge_pair(history: History, profile: RequestProfile, knowledge: Knowledge) 
 
 
 def _result_of_first_run(history: History, baseline: PairBaseline, knowledge: Knowledge) -> Exemption:
-    """Return whether the first serial run of a pair leads to races, or why not. It tests nothing by itself."""
+    """Return the exemption for the first serial run of a pair, which is only a control and tests nothing by itself.
+
+    The exemption says that races will follow, or why there will be none.
+    """
     if _has_passing_error(history, baseline):
         return ERROR_DID_NOT_RECUR
     if not history.copies or baseline.pair.is_of_two_users:
@@ -223,7 +227,10 @@ def _has_passing_error(history: History, baseline: PairBaseline) -> bool:
 
 
 def _excuse_for_storing_nothing(comparison: PairComparison, knowledge: Knowledge) -> NotTested | None:
-    """Return what takes the place of a weakness if one request has stored nothing, and may have told its user so."""
+    """Return the note or suspicion that replaces a weakness if one request of a pair has stored nothing, or None.
+
+    That request may have told its user that it has stored nothing.
+    """
     baseline = comparison.baseline
     idle_sender = _sender_without_data(comparison.run, baseline)
     if idle_sender is None or _hides_lost_write(comparison.run, idle_sender, knowledge):

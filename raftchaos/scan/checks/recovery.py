@@ -45,8 +45,9 @@ from raftchaos.scan.wording.workers import describe_trials, job_fix, queue_label
 _MIN_FAILED_REQUESTS: Final = 3
 """The number of later failures that make a finding. Most clients notice a broken connection only by failing once."""
 _GRACE_FACTOR: Final = 1.5
+"""The multiple of the observed recovery time for which a reproduction leaves the service alone."""
 _GRACE_MARGIN_SECONDS: Final = 0.5
-"""These two allow for a backoff that has jitter, or that grows from one failure to the next."""
+"""The time that is added to that wait. Factor and margin allow for a backoff that has jitter, or that grows."""
 _NOT_CALLED_AGAIN: Final = NotTested(
     "not_called_again",
     "the request succeeded after the fault, but without calling the dependency. Raise `--timeout`",

@@ -186,7 +186,7 @@ def _flaws_of(history: History, loss: Loss, lost_writes: list[Call]) -> tuple[Fl
     if loss is Loss.FAILED_COMMIT:
         flaws.append(Flaw(FlawKind.IGNORED_ERROR, (trial.dependency, "COMMIT"), is_observed=True))
     elif loss in _LOSSES_OF_MAIN_WRITE:
-        # An outage selects no call. A name such as SET says little without the data that it writes.
+        # The trial of an outage names no call. The flaw includes the tables, since a name such as SET says little.
         failed = (write for write in lost_writes if write.proxy == trial.dependency and trial.call in ("", write.name))
         if (write := next(failed, None)) is not None:
             place = (*call_key(write), *tables_written_by(write))
@@ -195,7 +195,10 @@ def _flaws_of(history: History, loss: Loss, lost_writes: list[Call]) -> tuple[Fl
 
 
 def follow_up(history: History, profile: RequestProfile, knowledge: Knowledge) -> Trial | None:
-    """Return a single send with the same faults, if a request needed no retry although it has lost its main write."""
+    """Return a trial that sends the request once with the same faults, or None if there is no need for one.
+
+    It is needed if a request in a retry trial has succeeded at once, although it has lost its main write.
+    """
     trial = history.trial
     if trial.procedure not in (ProcedureName.RETRY, ProcedureName.CONFLICT) or len(history.copies) != 1:
         return None
@@ -210,7 +213,10 @@ def _is_lost_main_write(weakness: Weakness) -> bool:
 
 
 def _shows_fix(comparison: EffectComparison, lost_writes: list[Call], knowledge: Knowledge) -> bool:
-    """Return whether nothing essential is missing, or stored data carries the work. An alert or a log does not."""
+    """Return whether a trial shows that no work is lost: it is done, kept in stored data, or made up for later.
+
+    An alert or a log entry does not count as keeping the work.
+    """
     own_writes = (write for write in comparison.effects.stored if is_job(write) or not is_outside_write(write))
     data = [write for write in own_writes if not knowledge.classifier.is_record(write, comparison.profile)]
     is_kept = comparison.has_reaction_among(data) if lost_writes else bool(data) or not comparison.missing
@@ -239,7 +245,7 @@ def _loss_of(comparison: EffectComparison, knowledge: Knowledge) -> tuple[Loss, 
 
 
 def _lacks_purpose(comparison: EffectComparison, knowledge: Knowledge) -> bool:
-    """Return whether the absent writes are those that the request stands for."""
+    """Return whether the missing writes are the purpose of the request, and not merely a side effect."""
     essential = comparison.essential
     absent = comparison.absent
     failed = [write for write in absent if comparison.has_failed(write.example)]
@@ -320,7 +326,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     name = dependency.name
     title = f"Swallowed error from {name}"
     result = f"{format_names(evidence.writes)} did not take effect"
-    if evidence.waited_seconds >= 1:  # A shorter wait is no limit for work in the background.
+    if evidence.waited_seconds >= 1:
+        # A shorter wait is not worth naming, since background work may normally take that long.
         result += f" within {format_duration(evidence.waited_seconds)}"
     problem = None
     reaction = _reaction_to_error(evidence)

@@ -92,7 +92,7 @@ def judge_retry(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
     """Judge a request that has failed and was sent again. A failure that it hides is a matter for other checks."""
     copies = comparison.history.copies
     if len(copies) == 1:
-        # Any other write may hand the work on, as to a queue.
+        # The work counts as lost only if nothing was written, since any write may have handed it on, as to a queue.
         is_lost = (
             comparison.history.outcome.is_good and not comparison.run.effect.all_writes and lacks_all_data(comparison)
         )
@@ -108,7 +108,8 @@ def judge_retry(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
         grace_seconds = knowledge.settings.recovery_seconds if is_temporary_failure(last) else 0.0
         # What blocks the retries may still expire after the scan has stopped waiting.
         weakness = weakness_of(comparison, missing, harms.WORK_UNEVEN if is_blocked else harms.DATA_LOST, grace_seconds)
-        if comparison.history.affected_calls[0].is_message:  # Its error is what the service has to handle.
+        if comparison.history.affected_calls[0].is_message:
+            # The service has to handle the failure of the message, so the report shows the line that sends it.
             weakness = replace(weakness, call=None)
         flaws = _early_commit(comparison, knowledge) if weakness.damage.tables else ()
         damage = structs.replace(weakness.damage, flaws=flaws)
@@ -200,7 +201,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     call = call_label(finding)
     failure = "got no reply from" if evidence.fault_type == "lose_reply" else "failed at"
     interruption = f"When {call} {failure} {dependency.name}, {request} {describe_outcome(evidence.outcomes[0])}."
-    is_crash = evidence.fault_type == "blackhole"  # It holds the reply until the service is killed.
+    # A crash trial uses this fault to hold the reply until the service is killed.
+    is_crash = evidence.fault_type == "blackhole"
     if is_crash:
         interruption = f"The service was killed after {request} had sent {call} to {dependency.name}."
     last = evidence.outcomes[-1]

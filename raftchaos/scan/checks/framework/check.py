@@ -53,17 +53,17 @@ class Weakness:
     severity: Severity
     evidence: Record
     cause: str = ""
-    """What tells this weakness from others of the same check and dependency. It must be the same in every scan."""
+    """A key that tells this weakness from others of the same check and dependency. It must be equal in every scan."""
     grace_seconds: float = 0.0
     """How long the reproduction leaves the service alone after the faults. Missing work that comes then was delayed."""
     may_end_with_time: bool = False
-    """Whether the weakness is a state, such as an open circuit breaker, that may end within the grace."""
+    """Whether the weakness is a state, such as an open circuit breaker, that may end within `grace_seconds`."""
     is_reproduced: bool = False
     """Whether the history itself shows the weakness twice, so that only the control remains to be run."""
     call: Call | None = None
-    """The call of the history or of the profile whose line the report shows, if that is not the one with the fault."""
+    """The call whose source line the report shows, if not the faulted one. It comes from the history or the profile."""
     read: Call | None = None
-    """The read on which that call has relied, whose line the report shows too."""
+    """The read on which `call` has relied. The report shows its source line too."""
     partner: Partner | None = None
     symptom_of: tuple[str, ...] = ()
     """The checks whose finding for the same request and dependency has the same root cause, and absorbs it."""
@@ -73,15 +73,15 @@ class Weakness:
     rows: RowEvidence | None = None
     """The rows that were expected and found, if the weakness concerns the data in a database."""
     guess: TableGuess | None = None
-    """The guess without which the weakness would not exist, or have another severity. The engine sets it."""
+    """The guess about a table's role on which the weakness or its severity depends. The engine sets it."""
     call_position: CallPosition | None = None
-    """Which of the request's calls with the same name has had the fault. The engine sets it too."""
+    """The position of the faulted call among the request's calls with the same name. The engine sets it."""
 
 
 Plan = Iterable[Trial | Exemption]
 """The trials that decide a case, or the reason why there are none. An empty plan counts as not tested."""
 Judgment = Weakness | Exemption | None
-"""What a check concludes from a history. None means that the trial has passed."""
+"""The conclusion that a check draws from a history. None means that the trial has passed."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -106,7 +106,7 @@ class BaseCheck:
     observes: Callable[[Weakness], bool] | None = None
     """Selects the weaknesses that the check reports even if `--check` names other checks."""
     is_observer: bool = False
-    """Whether the check runs only for that purpose, and so has no trials of its own."""
+    """Whether `--check` has left the check out, so that it plans no trials and only judges those of other checks."""
     judges_latest_counts: bool = False
     """Whether a revised history has later counts of the same work, and so shows which was only delayed."""
     judges_verification: bool = False
@@ -114,7 +114,7 @@ class BaseCheck:
     required_option: str | None = None
     """The option of the scan without which the check applies to nothing, so that a replay would always pass."""
     needs_exploration: bool = True
-    """Whether the check needs the matrix, or tests the calls that only an outage or a restart brings about."""
+    """Whether the check needs the dependency matrix, or tests calls that only an outage or a restart brings about."""
     explains: tuple[str, ...] = ()
     """The checks whose findings are only symptoms of this one's, if all of their trials show this one too."""
     compares_requests: bool = False
@@ -122,13 +122,13 @@ class BaseCheck:
     compares_trials: bool = False
     """Whether the check looks at its earlier trials of the same call, so that a replay must run them too."""
     has_unrelated_trials: bool = False
-    """Whether its trials with different replay keys say nothing about each other, so that a replay leaves them out."""
+    """Whether the check's trials with different replay keys are independent, so that a replay can skip the others."""
     spans_dependencies: bool = False
     """Whether weaknesses with the same cause are one finding, whichever dependency has had the fault."""
 
     @property
     def base_name(self) -> str:
-        """The name under which findings are reported. For a part, it is that of the whole check."""
+        """The name under which findings are reported, such as `unsafe_retry` for the part `unsafe_retry.crash`."""
         return self.name.partition(".")[0]
 
 
@@ -137,18 +137,24 @@ class Check(BaseCheck):
     """A check of a service that answers requests, or of a batch job."""
 
     plan: Callable[[RequestProfile, DistinctCall, Knowledge], Plan] = lambda profile, call, knowledge: ()
-    """Is called for every call of every request, and again when all trials have run. No trial runs twice."""
+    """The function that returns the trials for one call of one request.
+
+    The engine calls it for every call of every request, and again when all trials have run. No trial runs twice.
+    """
     judge: Callable[[History, RequestProfile, Knowledge], Judgment]
-    """Judges every trial whose faults took effect.
+    """The function that judges the history of each trial whose faults took effect.
 
     In a trial of another check, only a weakness or a suspicion counts.
     """
     plan_background: Callable[[BackgroundCall, Knowledge], Plan] | None = None
-    """Is called for every subscription and periodic call of the idle service, if the check applies to those."""
+    """The function that returns the trials for a subscription or a periodic call of the idle service, if any."""
     plan_after_response: Callable[[RequestProfile, JobCall | None, Knowledge], Plan] | None = None
-    """Replaces `plan`. It is called for each job, and with None for each write that the user's flow continues after."""
+    """The function that replaces `plan` in a check whose faults follow the response.
+
+    The engine calls it for each job, and with None for each write after which the user's flow continues.
+    """
     follow_up: Callable[[History, RequestProfile, Knowledge], Trial | None] | None = None
-    """Returns the trial that can decide what the history of another check's trial only suggests, if there is one."""
+    """The function that returns a trial to decide what the history of another check's trial only suggests, or None."""
     judges_all_trials: bool = False
     """Whether the check also gets the trials that are `only_for` another one, whose faults may forge a reply."""
     needs_service: bool = False
@@ -178,7 +184,7 @@ class DeploymentCheck(BaseCheck):
     event: DeploymentEvent | None = None
     """The event that the check tests, or None if it tests all of them."""
     judge: Callable[[Any, ScanSettings], Judgment]
-    """Judges the trials of the event, each of which has that event's kind of `DeploymentHistory`."""
+    """The function that judges the trials of `event`. It gets that event's subclass of `DeploymentHistory`."""
     compares_requests: bool = True
 
 

@@ -48,7 +48,7 @@ class LastingChange(Evidence, frozen=True, tag="lasting_change"):
 
     @classmethod
     def of(cls, history: History) -> LastingChange:
-        """Return what a trial has left behind. A request that has kept failing counts as a wrong response."""
+        """Return how the service differs after a trial. A request that has kept failing counts as a wrong response."""
         recovery = history.recovery
         deviations = recovery.deviations
         is_waiting = False
@@ -71,7 +71,10 @@ def harm_of(deviations: Deviations) -> Severity:
 
 
 def judge_deviations(history: History, settings: ScanSettings, cause: str) -> Judgment:
-    """Judge a history with deviations. Work that a restart does not bring back may have come to its own end."""
+    """Judge a trial after which the service has not returned to normal.
+
+    Missing background work is a weakness only if a restart brings it back. Otherwise it may simply have finished.
+    """
     deviations = history.recovery.deviations
     if not (deviations.is_cured_by_restart or deviations.wrong_responses):
         return WORK_STOPPED
@@ -91,7 +94,7 @@ def describe_past_fault(fault_type: str, site: Site) -> str:
     fault = _PAST_FAULTS.get(fault_type, "{} failed for a while")
     if fault_type == "reset_peer" and not site.call:
         fault = "a short outage of {}"
-    elif fault_type == "reset_peer" and site.call == COMMIT:  # In SQLite, that is a full disk.
+    elif fault_type == "reset_peer" and site.call == COMMIT:  # In SQLite, this fault appears as a full disk.
         fault = "a commit to {} failed"
     occasion = request_label(site.request) if site.request else "a pause between requests"
     return f"{fault.format(site.dependency)} during {occasion}"

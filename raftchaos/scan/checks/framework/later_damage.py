@@ -32,7 +32,7 @@ from raftchaos.scan.wording.sentences import describe_outcome, join_with_and, pa
 _MAX_SHOWN_CHANGES: Final = 3
 _GONE_STATUSES: Final = (HTTPStatus.NOT_FOUND, HTTPStatus.GONE)
 _SAME_CAUSE_CHECKS: Final = ("swallowed_error",)
-"""A job that one failed call ends is lost in a long outage too."""
+"""The checks whose findings have the same cause: a job that one failed call ends is lost in a long outage too."""
 
 STILL_QUEUED: Final = NotTested(
     "still_queued",
@@ -130,7 +130,11 @@ def is_job_unfinished(history: History, profile: RequestProfile, knowledge: Know
 
 
 def _may_explain_failure(comparison: StateComparison) -> bool:
-    """Return whether data has turned wrong that the flow may have failed on, unlike a counter beside an old token."""
+    """Return whether wrongly changed data may be the reason why the flow has failed.
+
+    That holds for a changed row, for a change in the response of the last step, and for lost data in a flow that has no
+    login.
+    """
     actual = comparison.actual
     last_step = actual.last_read if actual.failed_step is None else actual.failed_step.name
     for change in comparison.wrong_changes:
@@ -207,7 +211,7 @@ def _held_call(history: History, knowledge: Knowledge) -> Call | None:
 
 
 def _without_damage(comparison: StateComparison, *, has_job: bool) -> Judgment:
-    """Return a pass, or the reason why a run without a weakness is none."""
+    """Judge a run that shows no weakness. Return None if it passes, and otherwise the reason why it cannot."""
     actual = comparison.actual
     changes = describe_changes(comparison.wrong_changes[:_MAX_SHOWN_CHANGES])
     match actual.flow_result:
@@ -222,7 +226,7 @@ def _without_damage(comparison: StateComparison, *, has_job: bool) -> Judgment:
             step = actual.failed_step
             reason = "" if step is None else f" when {request_label(step.name)} {describe_outcome(step.outcome)}"
             explanation = f"the flow failed afterward{reason}, but the scan saw no data turn wrong"
-            # The failure of a job may be reported honestly. But without one, the restart has interrupted nothing.
+            # A flow may fail because the service honestly reports a failed job. Without a job, nothing was interrupted.
             return NotTested("flow_fails_later", explanation, GapKind.NOTE if has_job else GapKind.SUSPICIOUS)
     return None
 

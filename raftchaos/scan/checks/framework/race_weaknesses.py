@@ -105,14 +105,15 @@ def _rank_for_copies(anomaly: Anomaly, comparison: CopyComparison, checks: Seque
         # Documents and totals are usually derived from a plain number, as `total_qty` is from `qty`.
         is_document = anomaly.value_kind is ValueKind.DOCUMENT
         return (0, is_document, len(words_of(quantity.column or "")), anomaly.kind is not AnomalyKind.OVERWRITTEN)
-    # What precedes the last check only prepares the work, as an address does. An order is single, unlike its lines.
+    # A write before the last check only prepares the work, as an address prepares an order. Among the other writes, a
+    # single row, such as the order, says more than many, such as its lines.
     write = comparison.baseline.usual_write(quantity)
     is_preparation = write is None or any(check.read.id > write.id for check in checks)
     return (1, is_preparation, abs(anomaly.expected_count or 1))
 
 
 def _stale_read_of(weakness: Weakness, stale_reads: Sequence[StaleRead]) -> tuple[StaleRead | None, bool]:
-    """Return the likeliest stale read, and whether it may be shown.
+    """Return the stale read that most likely caused a weakness, and whether it is certain enough to be shown.
 
     It is preferably one of the table with the damage. Of the others, that of a row which the request then changes is
     more likely to be its check than one that finds no row, as when an ORM loads all related rows in advance.
@@ -140,7 +141,7 @@ def _name_of_damage(evidence: Anomalies) -> str:
 def _damage_of_copies(
     weakness: Weakness, evidence: Anomalies, stale: StaleRead | None, profile: RequestProfile
 ) -> Damage:
-    """Return the damage, with what decides whether other findings have the same cause."""
+    """Return the damage of a race of copies, with the flaws by which findings with the same cause are joined."""
     stale_write = None if stale is None else stale.write
     related_tables = [write.change.table for write in (stale_write, weakness.call) if write and write.change]
     # Requests with one route may take different branches, as when one creates what the other changes.
@@ -159,7 +160,7 @@ def _damage_of_copies(
 
 
 def _missing_lock(*place: str, is_observed: bool = False) -> Flaw:
-    """Return the flaw that no lock protects something. The first name says what kind of thing that is."""
+    """Return a `MISSING_LOCK` flaw. The first item of `place` is the kind of thing that lacks a lock."""
     return Flaw(FlawKind.MISSING_LOCK, place, is_observed=is_observed)
 
 
@@ -256,7 +257,7 @@ def _name_of_pair(comparison: PairComparison) -> str:
 def _damage_of_pair(
     comparison: PairComparison, anomalies: Sequence[Anomaly], rejected: Call | None, knowledge: Knowledge
 ) -> Damage:
-    """Return the damage, with what decides whether other findings have the same cause."""
+    """Return the damage of a race of a pair, with the flaws by which findings with the same cause are joined."""
     quantities = [anomaly.quantity for anomaly in anomalies]
     # Whatever the two requests damage together, the trial shows that neither waits for the other.
     flaws = [_missing_lock("pair", _name_of_pair(comparison), is_observed=True)]
@@ -317,5 +318,5 @@ def _calls_to_show(
 
 
 def _is_narrowed_down(read: Call, reads: Sequence[Call]) -> bool:
-    """Return whether another read picks from the rows of this one, as a handler does from a middleware's list."""
+    """Return whether another read has all conditions of this one and more, and so selects a subset of its rows."""
     return any(set(read.conditions) < set(other.conditions) for other in reads)

@@ -96,7 +96,7 @@ _COUNTER_FIX: Final = (
 )
 
 _Fix = tuple[str, Problem | None]
-"""The words of a fix, and the problem for which the catalog may have code."""
+"""The text of a fix, and the `Problem` under which the catalog of advice may have code for it."""
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
@@ -199,7 +199,7 @@ def _describe_statuses(outcomes: Sequence[Outcome]) -> str:
 
 
 def _fix_for_copies(evidence: Anomalies, dependency: Dependency) -> _Fix:
-    """Return the fix for one piece of code, which depends on what that does to the table of its stale read."""
+    """Return the fix for a race of copies, which depends on what the request does to the table of its stale read."""
     if evidence.locked_table is not None and evidence.anomalies and evidence.stale_operation is None:
         return (_ROUTINE_INSERT_FIX if _is_extra_row(evidence.anomalies[0]) else _ROUTINE_UPDATE_FIX), None
     if evidence.anomalies:

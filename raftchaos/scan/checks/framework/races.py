@@ -49,7 +49,7 @@ def why_no_overlap(history: History) -> Exemption | None:
 
 
 def reason_for_wait(history: History, profile: RequestProfile, background: Background) -> Exemption | None:
-    """Return why the wait of the second request, which has this profile, proves nothing.
+    """Return why a race cannot pass although its second request has waited. `profile` is that request's.
 
     That is None if it has not waited, has polled for a lock, or has waited at a server where the first may hold one.
     """
@@ -103,13 +103,16 @@ def _is_accepted_write(call: Call) -> bool:
 
 
 def _lock_key(call: Call) -> tuple[str, str]:
-    """Return what the calls for one lock share: their table, or their command if it names none, as in Redis."""
+    """Return a key that is equal for the calls on one lock: the dependency, and the table or else the command."""
     dependency, resource = resource_of(call)
     return (dependency, resource or call.name)
 
 
 def has_unhandled_error(history: History, serial_outcomes: Iterable[Outcome], rejected: Call | None) -> bool:
-    """Return whether only a race causes a server error. Without a violation, a status such as 503 asks for a retry."""
+    """Return whether a race has caused a server error that no serial run has.
+
+    Unless a constraint was violated, only status 500 counts, since one such as 503 deliberately asks for a retry.
+    """
     has_timed_out = any(call.outcome is CallOutcome.CLIENT_CLOSED for call in history.trace)
     if has_timed_out or any(map(is_server_error, serial_outcomes)):
         return False

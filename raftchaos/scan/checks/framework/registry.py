@@ -92,7 +92,7 @@ def load_check_file(file: Path) -> BaseCheck:
         if spec is None or spec.loader is None:
             raise ImportError("its name does not end with .py")
         module = importlib.util.module_from_spec(spec)
-        sys.modules[spec.name] = module  # Dataclasses and records look up their annotations there.
+        sys.modules[spec.name] = module  # Dataclasses and records resolve their annotations through `sys.modules`.
         spec.loader.exec_module(module)
         return module
 

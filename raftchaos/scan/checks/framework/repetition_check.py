@@ -65,14 +65,14 @@ class Anomalies(Evidence, frozen=True, kw_only=True, tag="anomalies"):
     outcomes: tuple[Outcome, ...]
     """The outcome of each request, in the order in which they were sent."""
     serial_outcomes: tuple[tuple[Outcome, ...], ...]
-    """Those of each order of two requests, beginning with that in which the trial has begun."""
+    """The outcomes for each serial order of two requests, beginning with the order in which the trial started them."""
     fault_type: Text | None
     watched_seconds: Finite
     """How long the scan has waited for missing work."""
     stale_operation: WriteOperation | None = None
-    """What a race's request does to the table that both copies have read before either had changed it."""
+    """The operation that a race's request performs on the table which both copies read before either changed it."""
     is_stale_total: bool = False
-    """Whether that read, or one on which a request of a pair has relied, counts or adds up the table's rows."""
+    """Whether the stale read, or one on which a request of a pair has relied, counts or adds up the table's rows."""
     rejected_call: Text | None = None
     """The write or the commit that a database has rejected in a race."""
     is_lost_edit: bool = False
@@ -80,10 +80,11 @@ class Anomalies(Evidence, frozen=True, kw_only=True, tag="anomalies"):
     locked_table: Text | None = None
     """The table for which both copies of a race have waited, within a trigger or a procedure."""
     pair: tuple[Text, Text] | None = None
-    """The request of a pair that was held, and the other one. It is None for copies."""
+    """The names of a pair's held request and of its other request, or None for a race of copies."""
     database: Text | None = None
+    """The dependency of the read on which the held request of a pair has relied. The held call may go to another."""
     protocol: CallProtocol | None = None
-    """Those of the read on which the held request of a pair has relied. The call that was held may go elsewhere."""
+    """The protocol of `database`."""
 
 
 def repetition_check(
@@ -114,7 +115,8 @@ def repetition_check(
         if comparison.is_uncertain:
             return UNKNOWN_RESULT
         judgment = judge(comparison, knowledge)
-        # A difference that is never a finding cannot be the replayed one, and a log of attempts outlasts any fix.
+        # A replay ignores tolerated differences. They cannot be the replayed finding, and some, such as a log of
+        # attempts, remain after any fix.
         is_tolerated = isinstance(judgment, NotTested) and judgment.code in (_TOLERATED_DIFFERENCE, REPAIRED_LATER.code)
         if knowledge.is_replay and is_tolerated:
             judgment = None
@@ -200,7 +202,7 @@ def note_on(comparison: Comparison[Baseline], anomalies: Sequence[Anomaly]) -> N
 
 
 def _is_tolerated(anomaly: Anomaly, comparison: Comparison[Baseline]) -> bool:
-    """Return whether an anomaly of copies is never a finding: as in a log, a sequence, or what any retry repeats."""
+    """Return whether an anomaly of copies is harmless, such as an extra log row or a write that any retry repeats."""
     quantity = anomaly.quantity
     if not comparison.run.is_of_copies:
         return False
@@ -253,7 +255,10 @@ def weakness_of(
     max_severity: Severity = harms.DATA_LOST,
     grace_seconds: float = 0.0,
 ) -> Weakness:
-    """Return a weakness at the write of the most severe certain anomaly. Without any, it has `max_severity`."""
+    """Return a weakness for the most severe certain anomaly, whose severity is at most `max_severity`.
+
+    If no anomaly is certain, the weakness has `max_severity` and names no call.
+    """
     anomalies = sorted(certain(anomalies), key=lambda anomaly: severity_rank(severity_of(anomaly, comparison)))
     if any(anomaly.kind in UNFINISHED_KINDS for anomaly in anomalies):
         grace_seconds = grace_seconds or _CATCH_UP_SECONDS
@@ -298,7 +303,10 @@ def _is_doubled_amount(anomaly: Anomaly, comparison: CopyComparison) -> bool:
 
 
 def _new_number_columns(rows: Quantity, run: Run) -> list[str]:
-    """Return the columns in which a run's new rows have a number. Only the real rows tell that from a foreign key."""
+    """Return the numeric columns of the rows that a run has inserted.
+
+    The rows that were read are preferred, because a statement does not tell a quantity from a foreign key.
+    """
     if new_rows := run.rows.rows_of(rows.table, WriteOperation.INSERT):
         return [cell.column for cell in new_rows[0].cells if cell.after.kind is CellKind.NUMBER]
     changes = (change for write in run.effect.writes.get(rows, ()) for change in write.changes)

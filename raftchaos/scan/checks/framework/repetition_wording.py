@@ -50,7 +50,7 @@ def describe_anomalies(anomalies: Sequence[Anomaly], pair: tuple[str, str] | Non
         single = dict.fromkeys(subject_of(anomaly.quantity) for anomaly in anomalies if anomaly.matched_order == 0)
         return f"A part of the work was done twice, but that on {format_names(list(single))} only once."
     anomalies = [each for each in anomalies if each.quantity.table not in shown_tables or _explains_rows(each)]
-    # Unbalanced quantities mean something only together, so one of each order comes first.
+    # An imbalance shows only in quantities that match different serial orders, so one for each order comes first.
     by_order: dict[int | None, Anomaly] = {}
     for anomaly in anomalies:
         by_order.setdefault(anomaly.matched_order, anomaly)
