@@ -134,7 +134,11 @@ def _queues_of(profile: RequestProfile, profiles: Sequence[RequestProfile], back
 
 
 def _targets(write: Call, table: str) -> set[tuple[CallKey, str, str | None]]:
-    """Return what tells a write from others: its key and its table, alone and with each column of its content."""
+    """Return the keys by which writes are compared, each a tuple of the call's key, the table and a column.
+
+    There is one with None as its column, and one for each assigned column whose name does not suggest an incidental
+    role.
+    """
     changes = (each for each in write.changes if each.table == table and traits_of(write.protocol).is_database)
     columns = (each.column for change in changes for each in change.assignments)
     content = (column for column in columns if not _guess(_COLUMN_WORDS, column).is_incidental)
@@ -206,7 +210,7 @@ class Classifier:
             return Classification(Role.QUEUE, Basis.EVIDENCE)
         if table in self.data_tables:
             return Classification(Role.DATA, Basis.EVIDENCE)
-        # The name of a webhook only says how it arrives.
+        # The name of a webhook says how it arrives and not what it stores, so it is ignored.
         role = _guess(_TABLE_WORDS, table, "" if request is None or request.is_webhook else request.name)
         return Classification(Role.HISTORY if role is Role.DATA and table in self.shared_tables else role, Basis.GUESS)
 
@@ -227,7 +231,8 @@ class Classifier:
         of_table = self.classify_table(table, request)
         if self.is_write_of_readers(write, table):
             return Classification(Role.BOOKKEEPING, Basis.EVIDENCE)
-        if write.is_message or traits_of(write.protocol).is_http:  # Even if it is called an event, it has an effect.
+        if write.is_message or traits_of(write.protocol).is_http:
+            # A message or an HTTP call has an effect, even if its name suggests a mere log of events.
             return of_table if of_table.role.may_be_lost else Classification(Role.DATA, of_table.basis)
         names = (name for change in write.changes if change.table == table for name in sorted(change.updated_columns))
         columns = [self.classify_column(table, name) for name in names]

@@ -62,7 +62,7 @@ class DeploymentHistory(Record, frozen=True, kw_only=True):
 
     @property
     def took_effect(self) -> bool:
-        """Whether the event met what it was meant for."""
+        """Whether the trial has run as planned, which means that it has no gap."""
         return self.gap is None
 
 
@@ -92,7 +92,7 @@ class RestartHistory(DeploymentHistory, frozen=True, kw_only=True):
     last_write: Text
     """The name of the write with which the work normally ends."""
     was_written: bool
-    """Whether that write, or another to what the work had written to, followed the stop signal."""
+    """Whether `last_write`, or another write to a resource that the work had written, followed the stop signal."""
     was_looked_up: bool
     """Whether the new instance made any call to what the work had written to."""
     waited_seconds: Finite

@@ -120,7 +120,11 @@ class EffectComparison:
         return write.change.operation is WriteOperation.INSERT and surplus in self.history.repair.deleted_rows
 
     def is_made_up_later(self) -> bool:
-        """Return whether later steps make the missing writes, or those sweep rows, and a later send has swept more."""
+        """Return whether the missing writes are made up for after the trial.
+
+        Either later steps of the flow make them, or they are updates or deletions without data of the request, such as
+        a clean-up, and a later send has changed more rows than usual.
+        """
         if self.is_repaired({write.key for write in self.missing}):
             return True
         usual_rows = {write.key: write.rows for write in self.missing if write.rows is not None}
@@ -129,7 +133,7 @@ class EffectComparison:
         return is_sweep and any((write.rows_changed or 0) > usual_rows[call_key(write)] for write in later)
 
     def has_mark_among(self, calls: Sequence[Call]) -> bool:
-        """Return whether one of some calls updates or deletes in a table that the request has written before."""
+        """Return whether any of `calls` updates or deletes rows in a table that the request has written before."""
         records = (write for write in self.effects.stored if not (_is_mark(write) and self._follows_failure(write)))
         return not set(map(resource_of, records)).isdisjoint(map(resource_of, filter(_is_mark, calls)))
 
@@ -163,7 +167,8 @@ class EffectComparison:
                 has_unknown_key = write.is_idempotent and _has_same_key(write, repeat) is None
                 is_certain = not (has_unknown_key or self._replaces(write, repeat))
                 yield Repetition(write, 1 + surplus, is_acknowledged=False, is_certain=is_certain)
-            elif not is_job(write) or repeat.started_at < self.history.responded_at:  # A worker queues its retries.
+            elif not is_job(write) or repeat.started_at < self.history.responded_at:
+                # A job that is enqueued again after the response may be a worker's own retry.
                 is_alike = repeat.destinations == write.destinations and self._starts_over(repeat)
                 is_certain = repeat.digest == write.digest or is_alike
                 yield Repetition(write, 1 + surplus, is_acknowledged=True, is_certain=is_certain)
@@ -176,7 +181,10 @@ class EffectComparison:
         return any(each.operation is WriteOperation.INSERT and each.table in deleted for each in write.changes)
 
     def _further_attempts(self, write: Call) -> list[Call]:
-        """Return the calls after a later failure that have the content of a write or, without any, the next namesake.
+        """Return the calls that repeat a write after a failure.
+
+        These are the later calls with the same name and content or, if there are none, the next call with the same
+        name.
 
         Other calls of that name do other work, such as claiming the next job once the first is found to be taken.
         """
@@ -192,7 +200,10 @@ class EffectComparison:
         return [call for call in namesakes if call.digest == write.digest] or namesakes[:1]
 
     def _starts_over(self, repeat: Call) -> bool:
-        """Return whether the failed call has followed a repeated write again, which a handler of errors does not do."""
+        """Return whether the failed call was made again after a repeated write.
+
+        That shows a retry of the whole work, since an error handler would not make the failed call again.
+        """
         # Calls of one name may have any purpose if they go to a single endpoint, as in JSON-RPC.
         failed = [call for call in self._failed_calls if call.is_message or call_key(call) != call_key(repeat)]
         purposes = {_purpose_of(call) for call in failed if call.kind in (CallKind.READ, CallKind.WRITE)}
@@ -226,7 +237,10 @@ def _is_mark(call: Call) -> bool:
 
 
 def _adds_to(write: Call, other: Call) -> bool:
-    """Return whether two writes have the same kind of effect, which no idempotency key merges."""
+    """Return whether `other` adds to the effect of `write`: it is the same kind of call, without a shared key.
+
+    Two calls with the same idempotency key take effect only once.
+    """
     has_same_key = bool(write.idempotency_key_digest) and other.idempotency_key_digest == write.idempotency_key_digest
     # The script that adds a job has the same name as those of a worker.
     return call_key(other) == call_key(write) and other.is_message == write.is_message and not has_same_key

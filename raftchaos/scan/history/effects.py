@@ -164,7 +164,8 @@ def _is_committed(transaction: Transaction, history: History, selected: Mapping[
     if trial.has_fault("lose_reply", "blackhole") and commit.id in selected_ids:
         return True
     is_behind_reset = bool(selected_ids) and selected_ids[0] <= commit.id
-    is_behind_reset |= not trial.call and bool(commit.fault_ids)  # An outage begins before the send.
+    # An outage begins before the send, so a commit that it affects has never reached the server.
+    is_behind_reset |= not trial.call and bool(commit.fault_ids)
     return False if trial.has_fault("reset_peer") and is_behind_reset else None
 
 

@@ -122,7 +122,7 @@ class FailedWrite(Record, frozen=True, kw_only=True):
     normal_writes: Texts
     """The names of the writes of a job without faults, in order, apart from those to its queue."""
     stored_writes: Texts
-    """Those of them that this job has stored."""
+    """The names among `normal_writes` that this job has stored."""
     waited_seconds: Finite
     used_tables: Texts = ()
     """The tables that a job without faults reads or updates."""

@@ -47,7 +47,7 @@ class ValueChange(Record, frozen=True, omit_defaults=True):
     """The name of a table, or of a reading step."""
     is_row: bool
     cell: CellChange
-    """Its column is that of the table, a JSON path, or `WHOLE`."""
+    """The old and the new value. `cell.column` is a column of the table, a JSON path, or `WHOLE`."""
     is_loss: bool = False
     """Whether data is gone, and not merely different."""
     counts: tuple[Count, Count] | None = None
@@ -125,7 +125,7 @@ class LaterState(Record, frozen=True, kw_only=True, omit_defaults=True):
     answered_reads: Texts = ()
     """The reading steps whose responses were compared."""
     dependent_reads: Texts = ()
-    """Those that call the dependency of an outage. A circuit breaker may still keep them from their data."""
+    """The reading steps that call the dependency of an outage. An open circuit breaker may still hide their data."""
     read_stores: Texts = ()
     """The dependencies whose rows or entries were compared."""
     revisited_tables: Texts = ()
@@ -144,7 +144,7 @@ class LaterState(Record, frozen=True, kw_only=True, omit_defaults=True):
     fault_began_at: Finite = 0.0
     fault_ended_at: Finite = 0.0
     settled_at: Finite = 0.0
-    """These times are on the clock of the calls."""
+    """When the service had settled. Like the other times of this record, it is on the clock of the calls."""
 
     @property
     def pause_seconds(self) -> float:
@@ -297,7 +297,7 @@ class StateComparison:
 
     @cached_property
     def wrong_changes(self) -> list[ValueChange]:
-        """The changes of data that was right, beginning with losses and with responses.
+        """The changes to data that was correct before the fault. Losses come first, and responses before rows.
 
         While work is undone, that explains a failure of the flow, and any new value may be its record. Only a loss is
         wrong then, and only in a row or a response without such a record.
@@ -309,14 +309,18 @@ class StateComparison:
         return sorted(changes, key=lambda change: (not change.is_loss, change.is_row))
 
     def _was_right(self, change: ValueChange) -> bool:
-        """Return whether a value has existed, and a normal run leaves it alone. An addition leaves the others alone."""
+        """Return whether a changed value existed before the fault, and a normal run does not change it.
+
+        If a normal run only adds members to a collection, the loss of a member still counts.
+        """
         usual_changes = [other for other in self.usual.changes if other.key == change.key]
         if change.is_loss:
             usual_changes = [other for other in usual_changes if other.is_loss or not other.is_of_collection]
         return not (change.is_in_new_row or usual_changes)
 
     def _is_data(self, change: ValueChange) -> bool:
-        if change.cell.before == change.cell.after:  # Only two times look equal, such as those of two attempts.
+        if change.cell.before == change.cell.after:
+            # Different times have equal cells, so this is a mere change of a time.
             return False
         column = change.cell.column.rpartition(".")[2]
         role = self.classifier.classify_column(change.source, column).role
@@ -348,7 +352,7 @@ class StateComparison:
 
 
 def may_be_work(write: Call, background: Background) -> bool:
-    """Return whether a write belongs in `LaterState.writes`. Those to a broker mostly manage its queues."""
+    """Return whether a write belongs in `LaterState.writes`. One to a broker does not: it mostly manages queues."""
     is_to_broker = write.protocol in (CallProtocol.REDIS, CallProtocol.AMQP)
     return not is_to_broker and call_key(write) not in background.keys
 

@@ -93,7 +93,7 @@ class ExpectedWork:
         self._responses.clear()
 
     def close(self, calls: Sequence[Call]) -> None:
-        """Learn from the calls since the responses whether their work came, and was batched. Then `clear` them."""
+        """Update `overdue` and the evidence of batching from the calls since the responses, and then call `clear`."""
         for name, sent_at in {response.request: response.sent_at for response in self._responses}.items():
             self.overdue.discard(name)
             if not self.usual[name].is_attempted_in(call for call in calls if call.started_at >= sent_at):
@@ -121,7 +121,11 @@ class ExpectedWork:
         )
 
     def _shortfalls(self, calls: Iterable[Call]) -> Iterator[tuple[CallKey, int, int, int]]:
-        """Yield each expected write, the number of its sends, and how often it is missing for all and for the last."""
+        """Yield how far each expected write falls short.
+
+        Each item has the write's key, the number of sends that owe it, the number of writes that are missing for all of
+        those sends together, and the number that are missing for the last one.
+        """
         writes = stored_writes(calls)
         for key in {key for response in self._responses for key in self.usual[response.request].writes}:
             times = [write.started_at for write in writes if call_key(write) == key]

@@ -25,7 +25,7 @@ from raftchaos.scan.history.writes import is_deletion, stored_writes
 from raftchaos.scan.model.profiles import Background, CallKey, RequestProfile, UsualWrite, call_key, route_of_step
 
 TrialResult = tuple[tuple[str, ...], frozenset[tuple[CallKey, int]]]
-"""The requests of a trial, and how many of each usual write it lacks. Trials with the same get the same repair."""
+"""The requests of a trial, and how many of each usual write it lacks. Trials with equal results share a repair."""
 
 
 @dataclass(frozen=True)
@@ -38,7 +38,7 @@ class LaterSteps:
 
 
 def result_of(history: History, profiles: Mapping[str, RequestProfile]) -> TrialResult:
-    """Return what decides whether the repair of another trial also applies to a history."""
+    """Return the `TrialResult` of a history, which decides whether the repair of another trial applies to it too."""
     return (_requests_of(history), frozenset(_missing_writes(history, profiles).items()))
 
 

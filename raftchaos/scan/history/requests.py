@@ -131,7 +131,7 @@ class Recovery:
 
 @dataclass(frozen=True)
 class Repair:
-    """What the later steps of a flow correct after a trial; see `raftchaos.scan.history.repairs`."""
+    """The corrections that the later steps of a flow make after a trial; see `raftchaos.scan.history.repairs`."""
 
     writes: frozenset[tuple[str, str]] = frozenset()
     """The dependency and the name of each missing write that they make."""
@@ -179,7 +179,7 @@ class History:
     reported_calls: tuple[Call, ...] = ()
     """The calls that the report shows if `calls` is empty. They are not attributed well enough for a judgment."""
     repair: Repair | None = None
-    """What later steps were seen to correct after a trial with the same result. `Knowledge.attributed` sets it."""
+    """The corrections that later steps made after a trial with the same result. `Knowledge.attributed` sets it."""
 
     # ---- Of `ProcedureName.READ_BACK` and `ProcedureName.REFILL`
     wrong_responses: tuple[WrongResponse, ...] | None = None
@@ -191,7 +191,11 @@ class History:
     late_response_seconds: float | None = None
     """When a request that was still waiting for a held call gave up, if it did so soon afterward."""
     was_repeated: bool = False
-    """Whether a repetition at the same time was still waiting too or, without one, the release let it succeed."""
+    """Whether the trial has already reproduced the wait, so that it needs no separate repetition.
+
+    Either a concurrent repetition was still waiting too or, if there was none, releasing the call let the request
+    succeed.
+    """
     release: Release | None = None
     """The events after the release, if the request writes and was still waiting for its call by then."""
 
@@ -224,7 +228,7 @@ class History:
     # ---- Of the procedures whose fault follows the response
     later_state: LaterState | None = None
     usual_later_state: LaterState | None = None
-    """The same for a run without the fault."""
+    """The state after the response in a run without the fault, with which `later_state` is compared."""
 
     @property
     def gap(self) -> Gap | None:

@@ -24,7 +24,8 @@ from raftchaos.scan.model.transactions import returns_data
 
 def sequences_in(calls_per_send: Sequence[Sequence[Call]]) -> frozenset[ColumnKey]:
     """Return the sequences on which some normal sends agree."""
-    # For a counter, a later column, and whether that copies it: the counter's row and the number in each send.
+    # The key is a counter, a column that is written later, and whether that column copies the counter. The value has
+    # the counter's row and the number for each send.
     uses: defaultdict[tuple[ColumnKey, ColumnKey, bool], dict[int, tuple[str, str]]] = defaultdict(dict)
     for send, calls in enumerate(calls_per_send):
         changes = [(call, change) for call in calls for change in call.changes]

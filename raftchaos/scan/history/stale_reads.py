@@ -28,7 +28,10 @@ class StaleRead(NamedTuple):
 
     @property
     def certainty(self) -> int:
-        """2 if the read selects the row of the write, 1 if it selects from its table, and 0 if it only joins that."""
+        """A score for how surely the read concerns the written row.
+
+        It is 2 if the read selects that row, 1 if it selects from the row's table, and 0 if it only joins the table.
+        """
         return 2 if _selects_row(self.read, self.write) else int(resource_of(self.read) == resource_of(self.write))
 
     @property

@@ -104,7 +104,7 @@ class TotalEffect:
         return self._values.get(column, [])
 
     def updates(self, column: Quantity) -> list[WrittenValue]:
-        """Return those of its values that may have replaced another."""
+        """Return the values that a column was set to in existing rows, where they may have replaced another value."""
         return [value for value in self.values(column) if not value.is_new_row]
 
     def updated_columns(self, table: tuple[str, str]) -> Set[str]:

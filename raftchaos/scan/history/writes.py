@@ -92,7 +92,7 @@ class CommitPoint(NamedTuple):
 
     call: DistinctCall
     selector: dict[str, str]
-    """Selects it among the calls of its name. A COMMIT is selected by the call before it."""
+    """The fault parameters that select the call among those of its name. A COMMIT is selected by the call before it."""
     writes: Sequence[Call]
 
 
