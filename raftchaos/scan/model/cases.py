@@ -122,13 +122,13 @@ class Gap(StrEnum):
     OPERATION_FAILS = "operation_fails"
     """The service has refused all requests that were built for an operation of an OpenAPI document."""
     FAILS_WHEN_REPEATED = "fails_when_repeated"
-    """Such a request has worked only once."""
+    """A request that was built for an operation of an OpenAPI document has worked only once."""
     NEEDS_LOGIN = "needs_login"
     """An operation was refused, and the scan has no credentials."""
     FORBIDDEN = "forbidden"
     """An operation got 401 or 403, and a login is not what it lacks."""
     NO_RECORD = "no_record"
-    """No other operation has given a value for a variable in its path."""
+    """No other operation has supplied a value for a variable in the path of an operation."""
     NOT_OWN_RECORD = "not_own_record"
     """An operation might change data that the scan has not created."""
     NO_UNIQUE_VALUE = "no_unique_value"
@@ -176,7 +176,7 @@ class Gap(StrEnum):
     SQLITE_FILE = "sqlite_file"
     """The service has written to a SQLite database, whose transactions the scan could not follow."""
     SQLITE_UNKNOWN = "sqlite_unknown"
-    """The search for such databases has failed."""
+    """The search for the SQLite databases that the service writes has failed."""
     NOTHING_DECIDED = "nothing_decided"
     """No case has passed, and none has a finding."""
     REMOTE_DESTINATION = "remote_destination"
@@ -227,7 +227,7 @@ _GAP_KINDS: Final = {
     Gap.WRITES_NOT_ALLOWED: GapKind.OUT_OF_SCOPE,
     Gap.EXCLUDED: GapKind.OUT_OF_SCOPE,
 }
-"""Every other gap is untested, so a new one cannot lead to a pass by oversight."""
+"""The kinds of the gaps that are not `UNTESTED`. That is the default, so a new gap cannot allow a pass by oversight."""
 
 SCAN_FAILURES: Final = frozenset(
     {
@@ -283,7 +283,7 @@ class NotApplicable:
 
 
 WHOLE_DEPENDENCY: Final = NotApplicable("whole_dependency", "the check tests the whole dependency at another call")
-"""The plan for the other calls, if a check has one trial for each dependency, or for each of its clients."""
+"""The exemption for the remaining calls, if a check runs only one trial per dependency or per client."""
 
 Exemption = Gap | NotTested | NotApplicable
 """Any reason why a case has neither passed nor failed."""

@@ -52,8 +52,9 @@ class Content:
     zero_paths: frozenset[str] = frozenset()
     header_names: frozenset[str] = frozenset()
     has_new_words: bool = False
+    """Whether a page has a word that no normal response had."""
     lacks_words: bool = False
-    """Whether a page has a word that no normal response had, and whether it lacks one that all of them had."""
+    """Whether a page lacks a word that all normal responses had."""
 
     @classmethod
     def of(cls, body: str, header_names: Iterable[str] = ()) -> Content:

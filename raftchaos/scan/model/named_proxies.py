@@ -75,7 +75,7 @@ def _parse_named_proxy(text: str) -> NamedProxy:
         raise UsageError(f"found {proxy.upstream} for the proxy {proxy.name}, expected a single host")
     for host in (listen_host, upstream_host):
         try:
-            host.encode("idna")  # Python does this before each lookup.
+            host.encode("idna")  # Python encodes a host name in this way before each lookup.
         except UnicodeError:
             expected = "a name whose parts have 1 to 63 characters"
             raise UsageError(f"found the host {host!r} for the proxy {proxy.name}, expected {expected}") from None

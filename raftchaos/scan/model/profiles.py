@@ -52,10 +52,14 @@ _BATCH_JOB_SENDS: Final = 2
 _RATE_MARGIN: Final = 2.0
 """The factor by which calls must exceed the background rate. A periodic poller never exceeds it in every send."""
 _MAX_COINCIDENCE: Final = 0.001
-"""The probability below which it is no coincidence that a background call occurred during every send."""
+"""The threshold for attributing a call to a request although background traffic has it too.
+
+The probability that the background alone makes the call during every send must be below this.
+"""
 _RESPONSE_TIMEOUT_BASE_SECONDS: Final = 1.5
+"""The fixed part of the time that a request gets to reconnect and to retry a few times."""
 _RESPONSE_TIMEOUT_FACTOR: Final = 3.0
-"""A request may take this long, plus this multiple of its normal time, to reconnect and to retry a few times."""
+"""The multiple of a request's normal duration that is added to `_RESPONSE_TIMEOUT_BASE_SECONDS`."""
 _MAX_TRAILING_SECONDS: Final = 0.12
 """Twice the time for which learning watches the calls after a response or its last write."""
 SETUP_KINDS: Final = frozenset({CallKind.CONNECT, CallKind.HANDSHAKE})
@@ -316,7 +320,7 @@ class RequestProfile(RequestTraits):
     known_writes: frozenset[KnownWrite] = frozenset()
     """The writes that were made without faults, in any send or by the idle service."""
     job_calls: tuple[JobCall, ...] = ()
-    """See `raftchaos.scan.planning.job_calls`."""
+    """The first call to each dependency that the response may not wait for; see `raftchaos.scan.planning.job_calls`."""
 
     @cached_property
     def all_calls(self) -> Mapping[CallKey, DistinctCall]:
@@ -398,7 +402,11 @@ class RequestProfile(RequestTraits):
         )
 
     def without_background_transactions(self, calls: Iterable[Call], background: Background) -> tuple[Call, ...]:
-        """Return a trace in which the calls that a poller's transactions have, too, remain only in the request's."""
+        """Return a trace without the transactions of background work.
+
+        A call such as BEGIN or COMMIT that a poller makes too is kept only within one of the request's own
+        transactions.
+        """
         if not background.control_keys:
             return tuple(calls)
         calls = tuple(calls)
@@ -510,7 +518,10 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
 
 
 def _commits_among_background(traces: Sequence[Sequence[Call]], background: Background) -> Iterator[DistinctCall]:
-    """Yield the regular commits whose names background traffic has too, from traces without its transactions."""
+    """Yield the request's regular commits that have the same name as those of background traffic.
+
+    `traces` must already lack the transactions of the background.
+    """
     for key in background.control_keys:
         commits_per_send = [
             [call for call in trace if call_key(call) == key and call.kind is CallKind.COMMIT] for trace in traces

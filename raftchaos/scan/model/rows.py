@@ -94,9 +94,9 @@ class TableLimit(StrEnum):
     UNREADABLE = "unreadable"
     """The server has answered with another error, or the table has been altered between two readings."""
     VIRTUAL = "virtual"
-    """It is a virtual table of SQLite, such as a full-text index, whose module the scan may lack."""
+    """The table is a virtual table of SQLite, such as a full-text index, whose module the scan may lack."""
     SHARED = "shared"
-    """It was read, but the background has written it too, so its changes are not those of the requests."""
+    """The table was read, but background work has written it too, so its changes cannot be attributed to requests."""
 
 
 class LimitedTable(Record, frozen=True):

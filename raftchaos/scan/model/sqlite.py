@@ -37,7 +37,10 @@ class TransactionSelector(NamedTuple):
 
     @property
     def can_keep_lock(self) -> bool:
-        """Whether a rival gets as far as this transaction while it has the write lock, and stops at no earlier one."""
+        """Whether the transaction can be held with the write lock while a second request runs.
+
+        That requires it to be the request's first, since the second request would block at an earlier transaction.
+        """
         return self.has_rival and not self.earlier
 
 
