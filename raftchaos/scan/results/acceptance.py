@@ -16,7 +16,7 @@ def acceptance_of(finding: Finding, accepted: Sequence[AcceptedEntry]) -> Accept
 
 
 def new_variants(finding: Finding, accepted: Sequence[AcceptedEntry]) -> list[Variant]:
-    """Return the variants that an accepted finding must not hide.
+    """Return the variants of an accepted finding that no entry accepts.
 
     An entry covers whatever else the same race damages, but not the race of another request for the same data.
     """

@@ -64,7 +64,7 @@ class TimelineEvent(ApiObject, frozen=True):
     offset_ms: int
     """The time since the request was sent."""
     dependency: str
-    """It is empty for the response, and for a line that stands for omitted calls."""
+    """The dependency that was called. It is empty for the response, and for a line that stands for omitted calls."""
     text: str
     fault: str = ""
     """What the scan did to the call, such as "connection reset"."""

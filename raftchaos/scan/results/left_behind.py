@@ -133,7 +133,7 @@ class RowComparison(Record, frozen=True, kw_only=True):
     def covers(self, table: str | None) -> bool:
         """Return whether the comparison shows every change of the scan to a table, given its name in a call."""
         partial_names = {limited.table for limited in self.limited_tables}
-        # A change that is put down to something else may be the very one that a call has shown.
+        # A change that the comparison attributes to something else may be the scan's own, as seen in a call.
         partial_names |= {change.table for change in self.existing_rows if change.origin is not ChangeOrigin.SCAN}
         names = (name for dependency, name in self.tables if dependency not in self.late_databases)
         return table is not None and any(is_same_table(table, name) for name in names if name not in partial_names)

@@ -74,7 +74,10 @@ class TrialStarted:
     """The round of the trials of requests, starting at 1, or None for a worker, a start or a stop."""
     finished_trials: int
     planned_trials: int
-    """Both count the trials of all rounds, as far as they are known. Trials can reveal further ones."""
+    """The number of trials that are known so far. Trials can reveal further ones.
+
+    Like `finished_trials`, it counts the trials of all rounds.
+    """
     needed_seconds: float | None
     """The estimated time for the pending trials, or None in the first round, when the others are not planned yet."""
     available_seconds: float

@@ -23,7 +23,7 @@ FORMAT_VERSION: Final = 4
 
 
 class ReasonKind(StrEnum):
-    """Why a scan cannot vouch for something."""
+    """The kind of reason for which a scan cannot say that something has passed."""
 
     SUSPICIOUS = "suspicious"
     """A trial has shown something that has neither become a finding nor been cleared by evidence."""

@@ -155,9 +155,9 @@ class Finding(Record, frozen=True, kw_only=True):
     sites: tuple[Site, ...]
     """The site of each trial. They have the same dependency, unless the check spans several."""
     evidence: Any
-    """What the check measured in the first trial. The check defines the type."""
+    """The measurements of the check in the first trial. The check defines the type."""
     further_evidence: tuple[Any, ...] = ()
-    """The same for the other trials."""
+    """The measurements of the check in the other trials."""
     replay: Text
     """The ID that selects the first trial in another scan."""
     description: Description = Description("", "", "")
@@ -165,7 +165,7 @@ class Finding(Record, frozen=True, kw_only=True):
     symptoms: tuple[Description, ...] = ()
     """The weaknesses that other checks saw in the same trials, and that this one explains."""
     symptom_variants: tuple[Variant, ...] = ()
-    """What those were as findings of their own."""
+    """The `symptoms` in the form that they had as findings of their own."""
     damage: Damage = Damage()
     rows: RowEvidence | None = None
     """The rows that the first trial should have left and has left, if the finding concerns the data in a database."""
@@ -186,7 +186,7 @@ class Finding(Record, frozen=True, kw_only=True):
         return (*self.variants, *self.symptom_variants)
 
     def as_variant(self) -> Variant:
-        """Return what is kept of this finding when it joins another. That has none of the sites of its variants."""
+        """Return this finding as a `Variant` of another one, without the sites that belong to its own variants."""
         own_sites = Counter(self.sites)
         for variant in self.variants:
             own_sites.subtract(variant.sites)
@@ -372,7 +372,7 @@ class Refusal(Record, frozen=True, kw_only=True):
 
 
 class Subject(StrEnum):
-    """The subject of a group of cases. The first two are the checks of those names."""
+    """The subject of a group of cases. `FAILOVER` and `ISOLATION` stand for the checks of those names."""
 
     FAILOVER = "failover"
     ISOLATION = "isolation"
@@ -443,7 +443,7 @@ class ScanResult(Record, frozen=True):
     sqlite_files: Texts = ()
     """The SQLite databases that the service has written, and that get no faults. Each has one name in every scan."""
     may_lack_sqlite_files: bool = False
-    """Whether the search for those has failed."""
+    """Whether the search for `sqlite_files` has failed."""
     databases: tuple[DatabaseAccess, ...] = ()
     """For each SQL or MongoDB dependency of a service or a batch job, whether its rows were read."""
     restarts: tuple[NeededRestart, ...] = ()

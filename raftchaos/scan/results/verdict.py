@@ -49,7 +49,7 @@ _NEVER_ACCEPTED: Final = frozenset({Gap.OUT_OF_TIME, *SCAN_FAILURES})
 
 @dataclass(frozen=True)
 class Policy:
-    """What the user tolerates."""
+    """The user's rules for which findings and gaps a passing scan may have."""
 
     accepted: Sequence[AcceptedEntry] = ()
     fail_on: Severity = Severity.LOW
@@ -63,7 +63,7 @@ class Policy:
 
 
 class Requirement(StrEnum):
-    """The demand on a pass to which a reason belongs."""
+    """A condition that a scan must meet in order to pass. A `Reason` names the one that it violates."""
 
     NO_SUSPICION = "no_suspicion"
     COMPLETE_SCAN = "complete_scan"
@@ -94,7 +94,7 @@ class Reason:
     """What it is about, in words that are the same in every scan. It is empty if that is the whole scan."""
     status: ReasonStatus
     requirement: Requirement | None = None
-    """The demand that it does not meet, or None if a pass has none on it."""
+    """The requirement for a pass that this reason violates, or None if no requirement concerns it."""
     name: str | None = None
     """The fingerprint of an entry that accepts it, or None if it cannot be accepted."""
     explanation: str = ""
@@ -241,7 +241,8 @@ def _incomplete_parts(result: ScanResult) -> Iterator[Reason]:
     """Yield the reasons that concern the scan as a whole."""
     ending = result.stopped_by
     has_rounds = not result.is_replay and any(counted.kind is not SiteKind.EVENT for counted in result.sites)
-    if ending is Gap.OUT_OF_TIME and has_rounds:  # Its sites tell whether the time was enough for a pass.
+    if ending is Gap.OUT_OF_TIME and has_rounds:
+        # The coverage of the sites decides whether the time was enough for a pass.
         yield _untested(ending, "", None)
     elif ending is Gap.REQUEST_FAILS:  # The user has named that request, and can correct or remove it.
         yield replace(_untested(ending, "", Requirement.COMPLETE_SCAN), name=None)
