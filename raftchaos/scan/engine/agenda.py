@@ -57,7 +57,7 @@ class Agenda:
         return bool(self.pending)
 
     async def _planned_among(self, candidates: Sequence[AnyTrial], requests: Collection[str]) -> list[AnyTrial]:
-        """Return those of some trials that a check plans at the sites of some requests, or that are exploratory."""
+        """Return the candidates that are exploratory, or that a check plans at a site of one of `requests`."""
         keys = {trial.key for trial in candidates}
         planned = {trial.key: trial for trial in self._planner.exploratory_trials() if trial.key in keys}
         for site in self._planner.sites():
@@ -98,7 +98,7 @@ class Agenda:
         self._finished.difference_update(trial.key for trial in trials)
 
     def separate(self, trials: Sequence[AnyTrial]) -> None:
-        """Keep those of some trials that are pending from running beside each other again."""
+        """Schedule the pending ones among `trials` so that they do not run together again."""
         self._planner.schedule([trial for trial in trials if trial.key in self.pending], apart=True)
 
     def planners_of(self, trial: AnyTrial) -> tuple[str, ...]:
@@ -117,7 +117,7 @@ class Agenda:
         return False
 
     def complete(self, result: ScanResult) -> ScanResult:
-        """Add what follows from the selection of trials to the result."""
+        """Return the result, with whatever this agenda has to add to it. Only a replay adds anything."""
         return result
 
     def _ask(self, check: BaseCheck, site: Site) -> list[AnyTrial | Exemption] | None:
@@ -202,7 +202,7 @@ class ReplayAgenda(Agenda):
             self._plan_replayed_trials(replayed, own_items)
             return
         if sites:
-            # There are several if the trial affects a whole dependency. Such a trial belongs to the first call.
+            # Several sites match if the trial affects a whole dependency. Such a trial belongs to the first call.
             own_plan = self._ask(self._check, sites[0])
             own_trials = self._open_case(self._check, sites[0], own_plan)
             self._add(own_trials)

@@ -110,7 +110,7 @@ class Confirmation:
                     self._screening.record(check, history, Gap.NOT_REPRODUCED)
 
     def _is_refuted_by_normal_runs(self, occurrence: Seen) -> bool:
-        """Clear a weakness if the check no longer sees it, given the later runs without faults, and say so."""
+        """Judge a history again, given the later normal runs. If the weakness is gone, clear it and return True."""
         check = occurrence.check
         judgment = self._screening.judge(check, occurrence.history)
         is_same = (
@@ -165,7 +165,7 @@ class Confirmation:
         return result if self._compare(occurrence, second.history) is result else _Reproduction.FAILED
 
     async def _repetition(self, occurrence: Seen, index: int) -> _Repetition:
-        """Return the first or the second repetition since the control, which runs unless another check has had it."""
+        """Return the repetition with this index since the control. Run it unless another check has done so."""
         repetitions = self._shared_repetitions[occurrence.weakness.grace_seconds]
         if index == len(repetitions):
             started_at = now()

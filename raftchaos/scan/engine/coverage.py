@@ -84,7 +84,7 @@ class Coverage:
                 self._charge_to_cases(conclusion.check.name, conclusion.trial)
 
     def _charge_to_cases(self, check: str, trial: AnyTrial) -> None:
-        """Keep the cases at a trial's site from passing, if none of them has planned the trial."""
+        """Add an unplanned trial to the check's cases at its site, so that its result counts for them."""
         if (check, trial.site) in self._plans and trial.key in self._plans[check, trial.site].trials:
             return
         plans = [plan for (name, site), plan in self._plans.items() if name == check and trial.site.includes(site)]
@@ -110,7 +110,8 @@ class Coverage:
             return Gap.NOT_REPRODUCED
         if conclusion.suspicions:
             return next(iter(conclusion.suspicions.values()))
-        if isinstance(reason, NotTested) and is_suspicion(reason):  # It has been cleared, or a finding explains it.
+        if isinstance(reason, NotTested) and is_suspicion(reason):
+            # The suspicion has been cleared, or a finding explains it.
             return NotTested(reason.code, reason.explanation, GapKind.NOTE)
         return reason
 
@@ -145,12 +146,16 @@ class Coverage:
         if exemptions and not gaps:
             return Case(check, site, CaseStatus.NOT_APPLICABLE, **_reason_fields(exemptions[0]))
         if any(isinstance(result, NotTested) for result in results.values()):
-            gaps = [gap for gap in gaps if gap is not Gap.CALL_NOT_HIT]  # What the check has seen may explain that.
+            # The check's own reason may explain why the fault has missed its call.
+            gaps = [gap for gap in gaps if gap is not Gap.CALL_NOT_HIT]
         gap = min(gaps or [Gap.NOT_PLANNED], key=self._importance)
         return Case(check, site, CaseStatus.NOT_TESTED, gap_kind=kind_of_gap(gap), **_reason_fields(gap))
 
     def _with_ending(self, gap: Gap | NotTested) -> Gap | NotTested:
-        """Return the reason why the scan has ended for a workload's interrupted learning, which does not know it."""
+        """Replace `Gap.CANCELLED` with the actual reason why the scan has ended.
+
+        A workload whose learning is interrupted reports `Gap.CANCELLED`, because it does not know that reason.
+        """
         return self._unfinished if gap is Gap.CANCELLED else gap
 
     def _importance(self, gap: Gap | NotTested) -> tuple[bool, int]:
@@ -217,7 +222,7 @@ class Coverage:
         return tuple(dict.fromkeys(map(_site_gap, gaps)))
 
     def _lack(self, gap: Gap | NotTested, counted: CountedSite, kind: object, *, is_slow: bool) -> _Lack:
-        """Return the lack of an undecided trial, with the trials that make up for it.
+        """Return the gap of an undecided trial, together with the site or kind of trial that can make up for it.
 
         A call that has a decided trial does not need the slow ones that lacked the time to run or to end. At a
         dependency, another trial of the same check and kind replaces one that has run, but could not be decided.

@@ -58,7 +58,7 @@ class DetailCollector:
         self._stacks: dict[str, Sequence[Sequence[Stack]]] = {}
         """For each finding, the stacks that have waited for its call, and those for its read if it has one."""
         self._partner_stacks: dict[str, Sequence[Sequence[Stack]]] = {}
-        """The same for the second request of a pair."""
+        """For each finding of a pair, the stacks that have waited for the call and the read of the second request."""
         self._obstacles: dict[str, NoLocation] = {}
         """For each finding, the reason why the latest search has got no stacks."""
         self._shared_code = SharedCode()
@@ -81,7 +81,7 @@ class DetailCollector:
     ) -> None:
         """Record the trial that has revealed a new finding, and the source of its details."""
         self._occurrences[fingerprint] = _FirstOccurrence(history, weakness, evidence)
-        self._stacks.pop(fingerprint, None)  # Those of a less severe trial may be of another call.
+        self._stacks.pop(fingerprint, None)  # The stacks from a less severe trial may belong to another call.
         self._partner_stacks.pop(fingerprint, None)
         self._obstacles.pop(fingerprint, None)
 
@@ -101,7 +101,7 @@ class DetailCollector:
             return
         try:
             await self._search(fingerprints, self._inspector)
-        except (ScanStopped, ScanEnded):  # The next trial, if there is one, raises it again.
+        except (ScanStopped, ScanEnded):  # The next trial, if there is one, raises the exception again.
             self._give_up(fingerprints, NoLocation.SCAN_STOPPED)
         except Exception:  # No failure here is worth the loss of the findings.
             log.debug("The search for source lines has failed.", exc_info=True)

@@ -54,7 +54,10 @@ logger = logging.getLogger(__name__)
 _FINAL_BUDGET_SHARE: Final = 0.2
 """The last part of the budget, in which no confirmation is postponed, so that the time limit loses no finding."""
 _MAX_BATCHES_PER_SUSPECT: Final = 5
-"""A batch of one may only run a prerequisite, or end at its health check. After these, the schedule takes over."""
+"""The number of batches that are tried in order to run one suspect, before it is left to the normal schedule.
+
+One may not suffice, because a batch may run only a prerequisite, or end at its health check.
+"""
 
 
 class TrialLoop:
@@ -115,7 +118,8 @@ class TrialLoop:
         while self._first_round_histories:  # A flow that was learned later may show what their writes mean.
             self.screening.look_for_problems(self._first_round_histories.pop())
         await self._examine_suspects()
-        # They may break something that only a later flow needs, and the restart before that flow has hidden it.
+        # The early trials run again: they may break something that only a later flow needs, and the restart before that
+        # flow has hidden the damage.
         self.agenda.allow_again(trial for trial in early_trials if not self.log.has_any_weakness(trial))
 
     async def _go_deep(self) -> None:
@@ -141,7 +145,8 @@ class TrialLoop:
 
     async def _learn(self) -> bool:
         started_at = now()
-        self._context.collector.note_output(())  # What has come since the last trial is neither its output nor normal.
+        # Discard the output since the last trial, which counts neither as that trial's nor as normal output.
+        self._context.collector.note_output(())
         has_learned = await self.workload.learn()
         self._context.collector.note_normal_output()
         self._context.learning_seconds += now() - started_at

@@ -73,7 +73,7 @@ class TrialProgress:
             self._started_at = None
 
     def end_batch(self) -> None:
-        """Keep the time until the next batch, which goes into confirmations, from counting for any trial."""
+        """Stop the clock, so that the confirmations between two batches do not count as the time of any trial."""
         self._started_at = None
 
     def missing_seconds(self) -> float:

@@ -57,7 +57,7 @@ class Screening:
         """How often each trial has run, without its controls and its repetitions."""
         self.disturbed_dependencies: set[str] = set()
         self._passes_before_recovery: dict[bytes, list[Judged]] = {}
-        """The judgments of the recovery that enter the log once the request of their trial has worked again."""
+        """The passes of the recovery checks, by trial key. Each is logged once the trial's request has worked again."""
 
     # ---- Events
 

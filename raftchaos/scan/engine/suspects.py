@@ -35,7 +35,10 @@ _RECENT_TRIALS: Final = 3
 _MAX_TRIALS_BEFORE_DAMAGE: Final = 60
 """The number of trials that run again at most, in search of the one that has done lasting damage."""
 _MAX_TRIALS_BEFORE_STOP: Final = 12
-"""The same for a background call that has stopped. Each of these trials is followed by a wait for that call."""
+"""The number of trials that run again at most, in search of the one that has stopped a background call.
+
+Each of these trials is followed by a wait for that call.
+"""
 
 
 @dataclass(frozen=True)
@@ -102,7 +105,8 @@ def possible_causes(malfunction: Malfunction) -> Sequence[AnyTrial]:
             return trials[-_RECENT_TRIALS:][::-1]
         case MalfunctionKind.LASTING:
             return trials[-_MAX_TRIALS_BEFORE_DAMAGE:][::-1]
-        case MalfunctionKind.STOPPED_BACKGROUND_CALL:  # The call would have come during the later ones.
+        case MalfunctionKind.STOPPED_BACKGROUND_CALL:
+            # The earliest trials are the likeliest causes, since the call was already missing during the later ones.
             return trials[:_MAX_TRIALS_BEFORE_STOP]
 
 
@@ -124,7 +128,10 @@ def _is_minor(occurrence: Seen) -> bool:
 
 
 def _unexplained_suspicion(entries: Sequence[FollowUpEntry]) -> UnexplainedSuspicion | None:
-    """Return a suspicion that has had no control, unless a control has failed to explain the same in its request."""
+    """Return the first suspicion that still needs a control run, or None.
+
+    One is skipped if a control has already failed to explain a suspicion with the same code in the same request.
+    """
     examined = set()
     unexplained = set()
     for entry in entries:

@@ -181,7 +181,7 @@ class TrialLog:
         return includes(self._confirmed.get(occurrence.fingerprint, ()), occurrence)
 
     def takes_precedence(self, entry: Confirmed) -> bool:
-        """Return whether a finding would show the trial of a further entry, and none of those so far."""
+        """Return whether `entry` outranks all confirmed entries with its fingerprint, and so would be shown."""
         return all(entry.precedence < other.precedence for other in self._confirmed.get(entry.fingerprint, ()))
 
     def has_seen(self, occurrence: Occurrence) -> bool:
@@ -277,7 +277,7 @@ def _apply(entry: Entry, conclusion: Conclusion) -> None:
 
 
 def _drop_explained(conclusions: list[Conclusion]) -> None:
-    """Remove the weaknesses and the suspicions for which the result of another run stands."""
+    """Remove the unconfirmed weaknesses and the suspicions that the result of another run has made redundant."""
     confirmed = [entry for conclusion in conclusions for entry in conclusion.confirmed.values()]
     examined: defaultdict[str | None, set[tuple[str, str]]] = defaultdict(set)
     for conclusion in conclusions:
