@@ -39,7 +39,7 @@ from raftchaos.scan.wording.sentences import (
 from raftchaos.scan.wording.traffic import describe_kinds
 
 _MAX_LISTED_OWN_PORTS: Final = 2
-"""A service may have a helper or two on fixed ports, which the user will recognize."""
+"""The most ports of the service itself that are listed one by one. It may have a helper or two on fixed ports."""
 _NOTABLE_CALL_COUNT: Final = 10
 _LEGEND: Final = (
     "A request fails without a required dependency, and works without an optional one. "

@@ -24,7 +24,7 @@ from raftchaos.scan.wording.reasons import count_accepted_reasons
 from raftchaos.scan.wording.sentences import paragraph
 
 _MAX_NAME_BYTES: Final = 40
-"""A longer name would leave no room for what is said about it."""
+"""The length to which a name is shortened in the ending, so that the rest of its sentence still fits."""
 _TIME_MARGIN: Final = 1.2
 """The factor by which the advised `--max-duration` exceeds the estimate, since trials may call for further ones."""
 _ACCEPT: Final = "add --accepted FILE --update-accepted"
@@ -37,7 +37,7 @@ _REMEDIES: Final[dict[str, str]] = {
     Gap.NOTHING_DECIDED: "choose requests and checks that reach a dependency",
     Gap.CHANGED_EXISTING_RECORD: "restore that record, and --exclude the operation",
 }
-"""The remedies of the gaps whose explanations, which are also listed by the dozen, name none."""
+"""The remedies for the gaps whose explanations name none, because a report may list those dozens of times."""
 
 
 def describe_ending(

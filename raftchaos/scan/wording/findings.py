@@ -14,7 +14,7 @@ from raftchaos.scan.results.scan_result import Finding, ScanResult, Variant, sev
 from raftchaos.scan.wording.sentences import paragraph, request_label
 
 _MAX_LISTED_REQUESTS: Final = 10
-"""So many names fill about four lines. The JSON report has all of them."""
+"""The number of requests that a finding names, which fill about four lines. The JSON report has all of them."""
 
 
 def number_findings(result: ScanResult, accepted: Sequence[AcceptedEntry]) -> dict[str, int]:

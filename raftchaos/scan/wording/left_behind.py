@@ -14,7 +14,7 @@ from raftchaos.scan.results.scan_result import ScanResult
 
 _MAX_SHOWN_IDENTIFIERS: Final = 3
 _MAX_SHOWN_TABLES: Final = 10
-"""The JSON report has more of each."""
+"""The number of tables that are listed. The JSON report has more tables, and more identifiers."""
 _ORIGINS: Final = {
     ChangeOrigin.SCAN: "",
     ChangeOrigin.IDLE_SERVICE: " The idle service makes such changes too.",
@@ -55,7 +55,7 @@ def summarize_changes(result: ScanResult) -> str | None:
     if changes:
         clauses.append(f"changed or deleted {count_of(sum(change.count for change in changes), 'existing row')}")
     if any(not comparison.covers(change.table) for change in result.changed_records):
-        clauses = ["changed or deleted existing records"]  # Their number is not known.
+        clauses = ["changed or deleted existing records"]  # The number of these records is not known.
     left_count = sum(change.count for change in comparison.new_rows if change.origin is ChangeOrigin.SCAN)
     left_count += sum(records.count for records in result.left_records)
     if left_count:

@@ -87,7 +87,7 @@ def _cause_of(suspicion: Reason) -> tuple[object, ...]:
 
 
 def _difference_from(first: Reason, other: Reason) -> str:
-    """Return what a suspicion adds to the first of its cause: a request with the same weakness, or its label."""
+    """Return the words that tell a suspicion from the first one with the same cause: its request, or else its label."""
     if other.subject == first.subject and other.weak_request is not None:
         return other.weak_request
     return _label_of(other)

@@ -45,7 +45,7 @@ from raftchaos.scan.wording.sentences import UNFINISHED_FLOW, describe_damage, f
 from raftchaos.scan.wording.workers import trial_table
 
 _MAX_LISTED_RESTART_REASONS: Final = 2
-"""The progress and the JSON report have all of them."""
+"""The number of reasons for restarts that the summary lists. The progress and the JSON report have all of them."""
 
 
 def build_scan_report(
