@@ -16,9 +16,9 @@ _HEAD_LENGTH: Final = 36
 """The start of a statement that is always shown, because it names the table."""
 _COLUMN_OFFSET: Final = 39
 _COLUMN_WIDTH: Final = 36
-"""With these two, both columns fit into an indented line of 80 characters."""
+"""The width of a copy's column. With `_COLUMN_OFFSET`, both columns fit into an indented line of 80 characters."""
 _BACKGROUND_LABEL: Final = "(background) "
-"""It begins the calls that belong to no copy, and is as wide as the label of a copy."""
+"""The prefix of the calls that belong to no copy. It is as wide as the label of a copy."""
 _NO_BREAK: Final = "\N{NO-BREAK SPACE}"
 _NO_LOCATION_TEXTS: Final = {
     NoLocation.TURNED_OFF: "--no-locations has turned the search off",
@@ -36,7 +36,7 @@ _NO_LOCATION_TEXTS: Final = {
     NoLocation.SCAN_STOPPED: "the scan had to stop first. A replay looks for it again",
     NoLocation.INTERNAL_ERROR: "the search failed, which is a bug in raftchaos",
 }
-"""Each fits into one line of a terminal, because it may stand under every finding."""
+"""The reasons why a finding has no source line. Each fits into one line, since it may stand under every finding."""
 
 
 def detail_lines(details: FindingDetails) -> list[str]:
@@ -122,7 +122,8 @@ def copies_lines(events: Sequence[TimelineEvent], pair: Sequence[str] = ()) -> l
     lines = [f"  {left:<{_COLUMN_OFFSET}}{right}"] if has_columns else []
     for turn in turns(events):
         is_first = turn[0].copy == 1
-        if has_columns and turn[0].job_of_copy not in (None, 1):  # On the left, it would seem to be the first's.
+        if has_columns and turn[0].job_of_copy not in (None, 1):
+            # In the left column, this job would seem to belong to the first copy.
             lines += _turn_lines(turn, " " * _COLUMN_OFFSET + _BACKGROUND_LABEL, _COLUMN_WIDTH - len(_BACKGROUND_LABEL))
         elif turn[0].copy is None:
             lines += _turn_lines(turn, _BACKGROUND_LABEL, _COLUMN_OFFSET + _COLUMN_WIDTH - len(_BACKGROUND_LABEL))

@@ -82,12 +82,15 @@ def _normal_differences(details: FindingDetails) -> list[TimelineEvent]:
 
 
 def _copies_excerpt(events: Sequence[TimelineEvent], names: Collection[str]) -> list[TimelineEvent]:
-    """Shorten each turn. The first one also keeps its cause: what a race has read, or what a failure has left."""
+    """Shorten each turn, which is a series of consecutive events of one copy.
+
+    The first turn also keeps the cause of the finding: the reads of a race, or the writes that a failure has left.
+    """
     first_turn, *other_turns = turns([event for event in events if event.copy is not None])
     if has_overlap(events):
         reads = [event for event in first_turn if event.kind is EventKind.OTHER_CALL]
         causes = reads[-1:] + [read for read in reads if _is_named(read, names)][-1:]
-        # That the second copy reads the same is what makes it a race.
+        # Keep the same reads in the second copy too, because they show the race.
         for identity in set(map(_identity, causes)):
             causes += [event for turn in other_turns[:1] for event in turn if _identity(event) == identity][:1]
     else:
@@ -114,7 +117,7 @@ def _turn_excerpt(
 
 
 def _is_named(event: TimelineEvent, names: Collection[str]) -> bool:
-    """Return whether the table of a call such as "UPDATE carts (no change)" is among the names, or else its command."""
+    """Return whether `names` has the table of a call such as "UPDATE carts" or, if it names none, its command."""
     return any(word in names for word in event.text.split()[:2][-1:])
 
 
