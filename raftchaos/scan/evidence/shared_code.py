@@ -32,7 +32,7 @@ class TracedCall(NamedTuple):
 class _Function(NamedTuple):
     file: str
     name_or_line: str | int
-    """A function without a name is known only by the line that was seen."""
+    """The name of the function or, for an anonymous one, the number of the line that was seen."""
 
 
 class _CallPath(NamedTuple):
@@ -116,7 +116,7 @@ def _pairs_without_common_table(
 
 
 def _end_in_helper(first: _CallPath, second: _CallPath) -> bool:
-    """Return whether one line makes two different calls for different callers."""
+    """Return whether two different calls come from one line through different callers, which marks a shared helper."""
     first_lines = [(frame.file, frame.line) for frame in first.frames]
     second_lines = [(frame.file, frame.line) for frame in second.frames]
     # After an `await`, a stack lacks some of its callers. So each must have a line that the other lacks.
@@ -125,7 +125,9 @@ def _end_in_helper(first: _CallPath, second: _CallPath) -> bool:
 
 
 def _helper_packages(paths: Collection[_CallPath], helper_functions: Collection[_Function]) -> frozenset[str]:
-    """Return the packages in whose helpers most calls end, and without which most of those can still be told apart.
+    """Return the installed packages that only provide helpers to the application.
+
+    Most calls end in the helpers of such a package, and most of those calls enter it from different lines.
 
     A package that has both the helpers and the logic is called from one line for all calls of a request.
     """

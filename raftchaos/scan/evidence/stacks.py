@@ -206,7 +206,7 @@ def _handling_packages(stack: Stack) -> set[str]:
     given. The application is called in that way, but itself calls code of its own choice, which is then a library.
     The innermost package is taken to be the client.
     """
-    if stack.created_at is not None:  # The stack of a promise does not say who forwards.
+    if stack.created_at is not None:  # The stack of a promise lacks `Frame.forwards`, which only Python reports.
         return set()
     known_modules = _DISPATCHERS + _RUNTIME_CLIENTS
     frames = [
@@ -274,7 +274,10 @@ def _is_in(frame: Frame, modules: Iterable[str]) -> bool:
 
 @functools.lru_cache(maxsize=256)
 def _prefixes_of(modules: tuple[str, ...]) -> tuple[str, ...]:
-    """Return how the frames of some modules begin. A snapshot of Node.js asks this for tens of thousands of frames."""
+    """Return the name prefixes of what lies within some modules.
+
+    The result is cached, because a snapshot of Node.js needs it for tens of thousands of frames.
+    """
     return tuple(prefix for module in modules for prefix in (f"{module}.", f"@{module}/"))
 
 
