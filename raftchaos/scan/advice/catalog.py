@@ -22,7 +22,10 @@ CATALOG: Final = {advice.name: advice for pieces in ADVICE_BY_LANGUAGE.values() 
 _HOW_TO_APPLY: Final = "Keep your other settings, and replace names in capitals by your values."
 _HOW_TO_APPLY_EXAMPLE: Final = "The code is an example to adapt to your own data."
 _HOW_TO_CHOOSE_TIMEOUT: Final = "Choose a timeout above your slowest call, and below a third of the scan's `--timeout`."
-"""A request may wait for a ping and for a new connection before it waits for its call."""
+"""The advice on the length of a timeout.
+
+It says a third because a request may wait for a ping and for a new connection before it waits for its call.
+"""
 
 
 def with_advice(findings: Sequence[Finding], dependencies: Sequence[Dependency]) -> list[Finding]:

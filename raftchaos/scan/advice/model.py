@@ -56,13 +56,13 @@ class Advice:
     text: str
     """Full sentences that make sense without the code. They name only what cures the first of the problems."""
     other_texts: Mapping[Problem, str] = field(default_factory=dict, hash=False)
-    """The same for each further problem that other parts of the code cure."""
+    """The counterpart of `text` for each further problem that other parts of the code solve."""
     snippet: str | tuple[str, ...]
     """One block of code or several. Names in capitals, such as `TIMEOUT_MS`, stand for the user's own values."""
     is_example: bool = False
     """Whether the code shows a pattern on the models of a shop, and so cannot be pasted as it is."""
     needs_direct_call: bool = False
-    """Whether it does not help if another library makes the call, such as a job queue with retries of its own."""
+    """Whether the advice is useless if another library makes the call, such as a job queue with its own retries."""
 
     @property
     def code(self) -> str:
