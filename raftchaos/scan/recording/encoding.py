@@ -37,11 +37,14 @@ _CONTENT_FIELD: Final = "content"
 _FIELD_NAME: Final = re.compile(r"[A-Za-z_$-]{0,32}(\[\*\])*")
 """A part of a JSON path that names a field. Any other key may be data, such as an address or a token."""
 _EMAIL_ADDRESS: Final = re.compile(r"(?<![\w.+-])[\w.+-]+(?:@|%40)[A-Za-z][\w-]*(?:\.[\w-]+)+")
-"""It may be in the path of a request, in a JSON key, or in the name that a client gives itself."""
+"""An email address, which may occur in the path of a request, in a JSON key, or in the name of a client."""
 _MIN_WORD_SECRET_LENGTH: Final = 8
 """A secret that is a shorter word, such as the service's name, would make the paths of requests unreadable."""
 _MIN_CODE: Final = 1000
-"""A number that changes by this much may be a code of four digits. From 0, the change is the code itself."""
+"""The smallest change of a number that is left out of a recording.
+
+The number may be a secret code of four digits, and a change from 0 would be the code itself.
+"""
 _HASH_BYTES: Final = 6
 """Among a million different values, two have the same hash with a probability of 0.2 %."""
 _CACHED_TEXTS: Final = 10_000
@@ -54,7 +57,8 @@ class Encoder:
     def __init__(self, known_secrets: Collection[str]) -> None:
         self._redactor = Redactor(known_secrets)
         self._url_redactor = Redactor(secret for secret in known_secrets if len(secret) >= _MIN_WORD_SECRET_LENGTH)
-        self._hash_key = secrets.token_bytes()  # It is never stored, so a guess cannot be tested against a hash.
+        # The key is never stored, so a guessed value cannot be tested against a hash.
+        self._hash_key = secrets.token_bytes()
         self._cached_text = functools.lru_cache(_CACHED_TEXTS)(self._text)
 
     def encode(self, value: Any) -> Any:
@@ -80,7 +84,8 @@ class Encoder:
         match value:
             case Call():  # Calls are most of a recording, and this omits their defaults.
                 return self.encode(msgspec.to_builtins(value))
-            case Cell(kind=CellKind.STATE):  # Only a later comparison shows whether it is the same in each run.
+            case Cell(kind=CellKind.STATE):
+                # The text of a state is left out: only a later comparison shows whether it is the same in each run.
                 return self._encode_fields(msgspec.structs.replace(value, text=""))
             case CellChange(difference=float(difference)) if abs(difference) >= _MIN_CODE:
                 return self._encode_fields(msgspec.structs.replace(value, difference=None))
