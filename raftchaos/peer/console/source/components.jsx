@@ -82,8 +82,9 @@ export const PageTitle = ({ children, subtitle, actions }) => (
  */
 export function Table({ label, columns: allColumns, rows, rowKey, emptyMessage }) {
   const columns = allColumns.filter(([, renderCell], index) => !index || rows.some((row) => renderCell(row) !== "–"));
+  // A wide table scrolls within its card. A keyboard can only scroll it if something in it takes the focus.
   return rows.length ? (
-    <table aria-label={label}>
+    <table aria-label={label} tabIndex={0}>
       <thead>
         <tr>
           {columns.map(([heading]) => (
