@@ -115,7 +115,11 @@ async def _members(client: Any, key: bytes, kind: bytes) -> frozenset[object]:
         return frozenset(await client.hkeys(key))
     if kind == b"set":
         return frozenset(await client.smembers(key))
-    return frozenset(await (client.lrange(key, 0, -1) if kind == b"list" else client.zrange(key, 0, -1)))
+    if kind == b"zset":
+        return frozenset(await client.zrange(key, 0, -1))
+    # Jobs without an ID can be equal, so each copy in a list gets a number.
+    copies = Counter(await client.lrange(key, 0, -1))
+    return frozenset((entry, number) for entry, count in copies.items() for number in range(count))
 
 
 def count_new_entries(before: BrokerEntries, after: BrokerEntries) -> Counter[bytes]:

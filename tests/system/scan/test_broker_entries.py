@@ -26,6 +26,7 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     [
         (["LPUSH celery job"], NewEntries(waiting=1)),
         (["LPOP earlier", "LPUSH earlier job"], NewEntries(waiting=1)),
+        (["LPUSH earlier earlier-job"], NewEntries(waiting=1)),
         (["ZADD bull:email-worker:delayed 1 job"], NewEntries(waiting=1)),
         (["ZADD deadlines 1 job"], NewEntries(waiting=1)),
         (["XGROUP CREATE jobs group 0 MKSTREAM", "XADD jobs * job 1"], NewEntries(waiting=1)),
@@ -39,7 +40,7 @@ async def test_new_members_of_collections_count_as_jobs(port: int, commands: lis
     address = f"127.0.0.1:{port}"
     with Redis(port=port, db=3) as client:
         client.flushall()
-        client.lpush("earlier", "earlier job")
+        client.lpush("earlier", "earlier-job")
         before = await read_entries(address, RedisLogin())
         for command in commands:
             client.execute_command(*command.split())
