@@ -55,13 +55,18 @@ def public_name(command: Sequence[str]) -> str:
     return " ".join([os.path.basename(program), *paths])[:MAX_NAME_LENGTH]
 
 
-def shorten_log(log: BinaryIO, max_bytes: int, kept_bytes: int) -> None:
-    """Keep only the end of a file in append mode if it is too large. Output that arrives meanwhile may be lost."""
+def shorten_log(log: BinaryIO, max_bytes: int, kept_bytes: int) -> int:
+    """Keep only the end of a file in append mode if it is too large, and return the number of bytes dropped.
+
+    Output that arrives meanwhile may be lost.
+    """
     size = os.fstat(log.fileno()).st_size
-    if size > max_bytes:
-        tail = os.pread(log.fileno(), kept_bytes, size - kept_bytes)
-        log.truncate(0)
-        log.write(tail)
+    if size <= max_bytes:
+        return 0
+    tail = os.pread(log.fileno(), kept_bytes, size - kept_bytes)
+    log.truncate(0)
+    log.write(tail)
+    return size - len(tail)
 
 
 class _Instance(Protocol):
@@ -114,7 +119,8 @@ class LoggedProgram(ABC):
     def _limit_log(self) -> None:
         """Shorten the log now and at regular intervals. Unlike a pipe, a file never blocks the command."""
         self._log_timer = asyncio.get_running_loop().call_later(_LOG_CHECK_SECONDS, self._limit_log)
-        shorten_log(self._log, _MAX_LOG_BYTES, _KEPT_LOG_BYTES)
+        dropped_bytes = shorten_log(self._log, _MAX_LOG_BYTES, _KEPT_LOG_BYTES)
+        self._read_offset = max(0, self._read_offset - dropped_bytes)
 
     def _update_kept_log(self) -> None:
         if self._kept_log is not None:

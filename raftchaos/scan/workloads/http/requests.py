@@ -118,9 +118,9 @@ class OriginSession:
         """Get a new token if the current one is old or was refused, and return whether there is a new one."""
         return self.token_login is not None and await self.token_login.renew()
 
-    async def send(self, request: HttpRequest) -> HttpResponse:
-        """Send a request with the current token. Raises like `ServiceClient.send`."""
-        login = self.token_login
+    async def send(self, request: HttpRequest, *, is_anonymous: bool = False) -> HttpResponse:
+        """Send a request with the current token, unless it is anonymous. Raises like `ServiceClient.send`."""
+        login = None if is_anonymous else self.token_login
         # A client performs only one DNS lookup at a time, so concurrent requests cannot share one.
         response = await ServiceClient(ACCESS).send(self.http.plan, login.authorize(request) if login else request)
         if login is not None:
@@ -225,7 +225,7 @@ class HttpScanRequest:
             return None
         try:
             async with asyncio.timeout(timeout):
-                return await self.session.send(request)
+                return await self.session.send(request, is_anonymous=is_anonymous)
         except (TimeoutError, ProbeUnavailableError, ServiceUnreachableError):
             return None
 
