@@ -53,6 +53,7 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
         cases=with_joined_fingerprints(_merge_cases(results), findings),
         sites=_merge_sites(results),
         operations=_merge_operations(results),
+        unreached_requests=_distinct((result.unreached_requests for result in results), lambda entry: entry.request),
         decided_trials=_distinct((result.decided_trials for result in results), str),
         skipped_checks=results[0].skipped_checks,
         disturbed_dependencies=tuple(sorted(disturbed)),

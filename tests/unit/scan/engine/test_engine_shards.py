@@ -22,7 +22,16 @@ from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.planning.shards import WHOLE_SCAN, Shard, ShardAssignment
 from raftchaos.scan.results.merge import merge_results
-from raftchaos.scan.results.scan_result import CaseGroup, Damage, Flaw, FlawKind, ScannedShard, ScanResult, Subject
+from raftchaos.scan.results.scan_result import (
+    CaseGroup,
+    Damage,
+    Flaw,
+    FlawKind,
+    ScannedShard,
+    ScanResult,
+    SkippedRequest,
+    Subject,
+)
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.wording.summary import build_scan_report, merge_reports, with_result
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
@@ -138,6 +147,11 @@ def test_only_the_shards_of_a_start_and_of_the_stop_need_the_whole_matrix(total:
             [replace(passing(2, groups=(CaseGroup(Subject.FAILOVER),)), stopped_by=Gap.OUT_OF_TIME)],
             Verdict.INCONCLUSIVE,
             id="one lacked time and disagrees",
+        ),
+        pytest.param(
+            [replace(passing(2), unreached_requests=(SkippedRequest(Gap.OUT_OF_TIME, "POST /pay"),))],
+            Verdict.INCONCLUSIVE,
+            id="one did not get to a request",
         ),
         pytest.param(
             [replace(passing(2), suspicions=(flaky("timeout:a"),))],
