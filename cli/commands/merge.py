@@ -39,6 +39,7 @@ def command(files: tuple[Path, ...], reports: tuple[Path, ...], verbose: bool, o
       raftchaos merge shard-1.json shard-2.json --report scan.html
     """
     from raftchaos.cli.files import check_report, write_report_file
+    from raftchaos.cli.scan_files import keep_details
     from raftchaos.cli.views.scan import scan_parts
     from raftchaos.cli.views.scan_findings import FindingsView
     from raftchaos.common.verdict import EXIT_CODES
@@ -49,8 +50,9 @@ def command(files: tuple[Path, ...], reports: tuple[Path, ...], verbose: bool, o
         if file.exists() and any(map(file.samefile, files)):
             raise UsageError(f"--report {file} would overwrite the report of a shard", hint="choose another name")
     report = merge_reports(list(map(_read_shard, files)))
+    details = keep_details(report, reports) if output == "table" and not verbose else None
     try:
-        show(output, report, *scan_parts(report, FindingsView(verbose=verbose), "merge again with --verbose."))
+        show(output, report, *scan_parts(report, FindingsView(verbose=verbose), details))
     finally:  # The files are written even if standard output is closed.
         for file in reports:
             write_report_file(render_scan_report(report, format_for_path(file, SCAN_FORMATS)), file)
