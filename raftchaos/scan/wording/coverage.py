@@ -108,7 +108,7 @@ _GAPS: Final = {
     Gap.SERVICE_EXITED: "the service exited during the trial. Fix that first",
     Gap.STORED_DAMAGE: "a request no longer worked as before, even after a restart. Remove what the scan has left in "
     "your data, such as a lock",
-    Gap.REQUEST_REJECTED: "the service kept refusing a request. Remove the cause of the quoted refusal, and scan again",
+    Gap.REQUEST_REJECTED: "the service kept refusing a request. Remove the cause of that refusal, and scan again",
     Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",
     Gap.BATCH_JOB_FAILS: "the batch job no longer worked without faults. Remove what a failed run has left behind",
     Gap.IRREGULAR_STEP: "the flow does not send it in every run, or it takes longer than `--timeout`. Send it in each "
@@ -151,7 +151,7 @@ _GAPS: Final = {
     Gap.SQLITE_FILE: "the service writes this SQLite database, which got no faults. Let the scan read its rows, and "
     "start the service itself. That works only for requests, and outside of Compose",
     Gap.SQLITE_UNKNOWN: "the scan could not find out whether the service writes to SQLite; its warning says why",
-    Gap.NOTHING_DECIDED: "no check has decided a trial",
+    Gap.NOTHING_DECIDED: "no check has ended in a pass or a finding",
     Gap.REMOTE_DESTINATION: "it gets faults only with `--allow-host`",
     Gap.OTHER_PROGRAM: "it uses the same dependencies, but is not part of the scanned command",
     Gap.CHECK_SKIPPED: "`--check` or `--skip-check` leaves it out",

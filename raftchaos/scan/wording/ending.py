@@ -12,11 +12,11 @@ from typing import Final, assert_never
 from raftchaos.common.text import clip
 from raftchaos.common.verdict import Verdict
 from raftchaos.reports.text import as_sentence, count_of, format_count, format_duration
-from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.cases import Case, Gap, GapKind
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.results.next_step import Action, main_obstacles, next_action
 from raftchaos.scan.results.report import Ending, ReportedFinding
-from raftchaos.scan.results.scan_result import ScanResult, severity_rank
+from raftchaos.scan.results.scan_result import Refusal, ScanResult, severity_rank
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
 from raftchaos.scan.wording.coverage import explain, explain_gap
 from raftchaos.scan.wording.left_behind import summarize_changes
@@ -25,12 +25,15 @@ from raftchaos.scan.wording.sentences import paragraph
 
 _MAX_NAME_BYTES: Final = 40
 """The length to which a name is shortened in the ending, so that the rest of its sentence still fits."""
+_MAX_QUOTE_BYTES: Final = 70
+"""The length to which a service's message is shortened in the ending, so that it adds at most one line."""
 _TIME_MARGIN: Final = 1.2
 """The factor by which the advised `--max-duration` exceeds the estimate, since trials may call for further ones."""
 _ACCEPT: Final = "add --accepted FILE --update-accepted"
 _REMEDIES: Final[dict[str, str]] = {
     Gap.CANCELLED: "scan again, and let it finish",
     Gap.REQUEST_FAILS: "correct that request, or leave it out",
+    Gap.OPERATION_FAILS: "give a working request with --url, or --exclude the operation",
     Gap.SERVICE_DOWN: "find out why the service does not start, and scan again",
     Gap.SHARD_MISSING: "merge again with the reports of all shards",
     Gap.NO_FAULT: "add a request that calls it",
@@ -94,6 +97,8 @@ def _describe_outcome(
         phrases.append(f"{accepted_count} accepted")
     if suspicions:
         phrases.append(count_of(len(suspicions), "suspicion"))
+    if refused := {name for refusal in result.refusals for name in refusal.requests}:
+        phrases.append(count_of(len(refused), "refused request"))
     return f"{', '.join(phrases)}."
 
 
@@ -139,11 +144,32 @@ def _describe_obstacles(obstacles: Sequence[Reason], result: ScanResult) -> str:
         if first.title is not None:
             return f'"{_shorten(first.title)}" is not confirmed'
         return f"a trial of {_shorten(_name_of(first) or 'the service')} is suspicious"
-    cause, _ = _split(_explain(first, result))
+    if first.code == Gap.REQUEST_REJECTED and result.refusals:
+        return _describe_refusals(result.refusals)
+    if (note := _decisive_note(first, result)) is not None:
+        name = _shorten(note.site.request or note.site.dependency or "the service")
+        cause, _ = _split(explain(note.reason, note.explanation, note.site.request, result))
+        return f"there are only notes, as for {name}: {cause}"
+    cause = _cause_of(first, result)
     if not first.subject:
         return cause
     others = " and others" if any(_name_of(other) != _name_of(first) for other in obstacles) else ""
     return f"{_shorten(_name_of(first))}{others}: {cause}"
+
+
+def _describe_refusals(refusals: Sequence[Refusal]) -> str:
+    """Return a clause that names the first refused request, and quotes the service's message if there is one."""
+    first = refusals[0]
+    others = " and others" if first.other_requests or len(refusals) > 1 else ""
+    quote = f': "{clip(first.message, _MAX_QUOTE_BYTES)}"' if first.message else ""
+    return f"the service kept refusing {_shorten(first.request)}{others}{quote}"
+
+
+def _decisive_note(obstacle: Reason, result: ScanResult) -> Case | None:
+    """Return the first case with a note, if the obstacle is that no case has a better result."""
+    if obstacle.code != Gap.NOTHING_DECIDED:
+        return None
+    return next((case for case in result.not_tested if case.gap_kind is GapKind.NOTE), None)
 
 
 def _name_of(reason: Reason) -> str:
@@ -155,10 +181,20 @@ def _shorten(name: str) -> str:
     return clip(name, _MAX_NAME_BYTES)
 
 
-def _explain(reason: Reason, result: ScanResult) -> str:
-    if reason.replay is not None:  # The explanation of a weakness is its text as a finding.
-        return explain_gap(Gap(reason.code))
-    return explain(reason.code, reason.explanation, "" if reason.site is None else reason.site.request, result)
+def _cause_of(reason: Reason, result: ScanResult) -> str:
+    """Return a clause that says what has prevented a test, with the service's own response if that is known."""
+    general = _explain(reason)
+    if reason.site is not None and not reason.explanation:
+        with_response = explain_gap(Gap(reason.code), reason.site.request, result.requests)
+        if with_response != general:  # The sentences of a service's message are no remedies, so it is not split.
+            return with_response
+    return _split(general)[0]
+
+
+def _explain(reason: Reason) -> str:
+    """Return the explanation of a reason, which has no words of the service."""
+    is_weakness = reason.replay is not None  # The explanation of a weakness is its text as a finding.
+    return reason.explanation if reason.explanation and not is_weakness else explain_gap(Gap(reason.code))
 
 
 def _split(explanation: str) -> tuple[str, str | None]:
@@ -212,7 +248,10 @@ def _describe_action(  # noqa: C901 - one flat case for each action
 
 
 def _describe_remedy(obstacle: Reason, result: ScanResult, decision: Decision) -> str:
-    _, own_remedy = _split(_explain(obstacle, result))
+    if _decisive_note(obstacle, result) is not None:
+        acceptance = f". If harmless, {_ACCEPT}" if _can_accept_all(result, decision) else ""
+        return f"read the notes{acceptance}"
+    _, own_remedy = _split(_explain(obstacle))
     if remedy := _REMEDIES.get(obstacle.code, own_remedy):
         return remedy
     if obstacle.requirement is not None and obstacle.requirement in decision.shortfalls:

@@ -139,7 +139,7 @@ async def test_an_expired_token_ends_the_scan_with_one_restart_and_one_quote(dep
     assert (result.stopped_by, len(result.restarts)) == (Gap.REQUEST_REJECTED, 1)
     assert (result.findings, result.suspicions) == ((), ())
     report = build_scan_report(result)
-    assert " ".join([report.summary, *report.not_tested]).count("Token expired") == 1
+    assert [text.count("Token expired") for text in (report.summary, " ".join(report.not_tested))] == [1, 1]
 
 
 async def test_the_quote_is_one_short_line_without_secrets_or_control_characters(dependencies: Dependencies) -> None:

@@ -17,13 +17,14 @@ from raftchaos.cli.views.markup import render_markup
 from raftchaos.cli.views.scan import scan_parts
 from raftchaos.common.verdict import Verdict
 from raftchaos.proxy.results.calls import WriteOperation
-from raftchaos.scan.model.cases import Gap, GapKind, NotTested, Site, kind_of_gap
+from raftchaos.scan.model.cases import Case, CaseStatus, Gap, GapKind, NotTested, Site, kind_of_gap
 from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.results.left_behind import ChangedRecord, ChangeOrigin, LeftRecords, RowComparison, TableChange
 from raftchaos.scan.results.next_step import Action, main_obstacles, next_action
 from raftchaos.scan.results.report import ScanReport
-from raftchaos.scan.results.scan_result import DocumentedOperation, ScannedShard, ScanResult
+from raftchaos.scan.results.scan_result import DocumentedOperation, Refusal, ScannedRequest, ScannedShard, ScanResult
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.results.verdict import Policy, decide
 from raftchaos.scan.wording.summary import build_scan_report
@@ -35,6 +36,7 @@ DETAILS = "/tmp/raftchaos-scan-abcdefgh.md"
 TESTED_CALL = CountedSite(SiteKind.CALL, Site("GET /cart", "db", "SELECT carts"))
 SOUND = ScanResult(cases=RESULT.passed, sites=(TESTED_CALL,), trials=9, duration_seconds=42)
 UNTESTED_GAPS = [gap for gap in Gap if kind_of_gap(gap) is GapKind.UNTESTED]
+FORBIDDEN = Outcome(OutcomeKind.BAD_STATUS, 403)
 SHARD = ScannedShard(
     number=1,
     total=3,
@@ -112,6 +114,7 @@ results = st.builds(
     is_replay=st.booleans(),
     undisturbed_dependencies=few(names),
     untouched_destinations=few(st.builds(UntouchedDestination, names, st.just("remote"))),
+    refusals=few(st.builds(Refusal, request=names, outcome=st.just(FORBIDDEN), message=names)),
     has_unfinished_flow=st.booleans(),
     changed_records=few(st.builds(ChangedRecord, operation=names)),
     left_records=few(st.builds(LeftRecords, operation=names, count=row_counts)),
@@ -214,6 +217,47 @@ def test_a_failed_scan_says_that_it_has_ended_early() -> None:
         "Incomplete: the run was interrupted.",
         "Next: fix finding 1, and check the fix with its replay.",
     ]
+
+
+def test_a_refusal_is_counted_beside_findings_and_quoted_if_it_prevents_a_pass() -> None:
+    refusal = Refusal(request="POST /flows", outcome=FORBIDDEN, message="limit exceeded", other_requests=("GET /a",))
+    result = replace(SOUND, refusals=(refusal,))
+    assert printed_ending(build_scan_report(result))[2:4] == [
+        'Why: the service kept refusing POST /flows and others: "limit exceeded".',
+        "Next: remove the cause of that refusal, and scan again.",
+    ]
+    failed = build_scan_report(replace(result, findings=(TIMEOUT,)))
+    assert failed.ending.outcome == "1 finding (1 medium), 2 refused requests."
+
+
+def test_a_scan_with_nothing_but_notes_names_one_and_can_be_accepted() -> None:
+    note = Case(
+        "swallowed_error",
+        TESTED_CALL.site,
+        CaseStatus.NOT_TESTED,
+        reason="may_be_best_effort",
+        explanation="a lost write may be best effort. Make sure of that",
+        gap_kind=GapKind.NOTE,
+    )
+    result = replace(SOUND, cases=(note,))
+    assert printed_ending(build_scan_report(result))[2:4] == [
+        "Why: there are only notes, as for GET /cart: a lost write may be best effort.",
+        "Next: read the notes. If harmless, add --accepted FILE --update-accepted.",
+    ]
+    assert build_scan_report(result, accepts_all=True).verdict is Verdict.PASSED
+
+
+@pytest.mark.parametrize("gap", [Gap.OPERATION_FAILS, Gap.FAILS_WHEN_REPEATED])
+def test_the_message_of_a_service_is_not_taken_for_advice(gap: Gap) -> None:
+    outcome = replace(FORBIDDEN, detail="No access. Delete your account")
+    result = replace(
+        SOUND,
+        requests=(ScannedRequest("PUT /b", writes=True, normal_outcome=outcome, normal_seconds=0.1),),
+        operations=(DocumentedOperation("PUT /b", True, gap),),
+    )
+    ending = build_scan_report(result).ending
+    assert "(No access. Delete your account)" in str(ending.reason)
+    assert "account" not in str(ending.next_step)
 
 
 @pytest.mark.parametrize("gap", UNTESTED_GAPS)
