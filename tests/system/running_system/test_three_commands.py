@@ -46,6 +46,11 @@ def run_experiments(system: RunningSystem, command: str, exit_code: int) -> Cell
     return {(cell["position"]["dependency"], cell["position"]["fault"]): cell for cell in report["matrix"]}
 
 
+def assert_cell(cell: dict[str, Any], **expected: str) -> None:
+    """Check fields of a cell, and show the reason for its verdict if one differs."""
+    assert {field: cell[field] for field in expected} == expected, f"{cell['experiment']}: {cell['explanation']}"
+
+
 def outcome_seen_by(requests: list[Request], task: dict[str, Any]) -> str:
     """Classify the requests from a task's first fault until shortly before its redirect, if any, has ended."""
     start = task["steps"][0]["runs"][0]["activeMs"] / 1000
@@ -66,9 +71,8 @@ def test_a_call_without_a_timeout_fails_although_nginx_hides_it(tmp_path: Path) 
         start_clients(system)
         system.a.run(f"{INIT} {CONSENTS} {PAGE} {SHORTER_OUTAGE}")
         cells = run_experiments(system, "raftchaos run chaos/experiments/*-redis-server-{slow,down}.yaml", exit_code=1)
-        assert cells["redis-server", "slow"]["verdict"] == "passed"
-        assert cells["redis-server", "down"]["verdict"] == "failed"
-        assert cells["redis-server", "down"]["advice"] == fixes.add_timeout("redis-server")
+        assert_cell(cells["redis-server", "slow"], verdict="passed")
+        assert_cell(cells["redis-server", "down"], verdict="failed", advice=fixes.add_timeout("redis-server"))
 
 
 def test_a_pool_that_never_reconnects_is_found_without_a_page(tmp_path: Path) -> None:
@@ -76,7 +80,7 @@ def test_a_pool_that_never_reconnects_is_found_without_a_page(tmp_path: Path) ->
         start_clients(system)
         system.a.run(INIT)
         cells = run_experiments(system, RUN, exit_code=1)
-        assert cells["postgres", "short-outage"]["outcome"] == "didNotRecover"
+        assert_cell(cells["postgres", "short-outage"], outcome="didNotRecover")
         assert [position for position, cell in cells.items() if cell["task"]][-1] == ("postgres", "short-outage")
         assert {request.status for request in system.requests_of("nginx")[-20:]} == {200}
 
@@ -98,9 +102,10 @@ def test_the_repaired_service_passes(tmp_path: Path) -> None:
         cells = run_experiments(system, RUN, exit_code=0)
         events = {fault for dependency, fault in cells if dependency == "postgres"}
         assert events >= {"slow", "errors", "short-outage", "down", "failover"}
-        assert not {"notTested", "couldNotTell"} & {cell["outcome"] for cell in cells.values()}
-        assert cells["postgres", "errors"]["outcome"] == "degradedAndRecovered"
-        assert cells["redis-server", "down"]["outcome"] == "survived"
+        for cell in cells.values():
+            assert cell["outcome"] not in ("notTested", "couldNotTell"), cell
+        assert_cell(cells["postgres", "errors"], outcome="degradedAndRecovered")
+        assert_cell(cells["redis-server", "down"], outcome="survived")
 
 
 def test_an_objective_can_be_the_steady_state(tmp_path: Path) -> None:
@@ -115,7 +120,7 @@ def test_an_objective_can_be_the_steady_state(tmp_path: Path) -> None:
         cells = run_experiments(
             system, "raftchaos run chaos/experiments/*-{redis-server-slow,postgres-down}.yaml", exit_code=0
         )
-        assert [cell["outcome"] for cell in cells.values()] == ["survived", "degradedAndRecovered"]
+        assert [cell["outcome"] for cell in cells.values()] == ["survived", "degradedAndRecovered"], cells
 
 
 def test_init_writes_the_experiments_of_all_services(tmp_path: Path) -> None:
