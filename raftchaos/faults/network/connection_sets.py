@@ -17,6 +17,7 @@ from raftchaos.faults.network.sock_diag import Connection, Endpoint
 SET_NAME_BY_IP_VERSION: Final = {4: "open4", 6: "open6"}
 _KEY_BY_IP_VERSION: Final = {4: struct.Struct("!4sH2x4sH2x"), 6: struct.Struct("!16sH2x16sH2x")}
 """The layout of an element in the kernel, which pads each part to four bytes."""
+_MAX_RECORDED_CONNECTIONS: Final = 65_535
 
 
 def matching_rules(
@@ -26,13 +27,26 @@ def matching_rules(
     is_live = f"meta nfproto @{builder.qualified_name('live')}"
     rules = []
     for version, family in KEYWORD_BY_IP_VERSION.items():
-        set_name = _add_set(builder, version, connections)
+        set_name = _add_set(builder, version, connections, room=1)
         source = f"{family} saddr . tcp sport"
         destination = f"{family} daddr . tcp dport"
         key = f"{source} . {destination}" if is_outgoing else f"{destination} . {source}"
         # A new connection may get the port of one that has ended.
         rules.append(f"tcp flags & (syn | ack) == syn delete {set_name} {{ {key} }}")
         rules.append(f"{is_live} {key} {set_name} {statement}")
+    return rules
+
+
+def recording_rules(builder: NftScriptBuilder) -> list[str]:
+    """Add empty sets, and return the rules that put the connection of an outgoing packet into them.
+
+    An attempt to connect is left out, because the other end knows nothing of it.
+    """
+    rules = []
+    for version, family in KEYWORD_BY_IP_VERSION.items():
+        set_name = _add_set(builder, version, (), room=_MAX_RECORDED_CONNECTIONS)
+        key = f"{family} saddr . tcp sport . {family} daddr . tcp dport"
+        rules.append(f"tcp flags & (syn | rst) == 0 add {set_name} {{ {key} }}")
     return rules
 
 
@@ -45,12 +59,12 @@ def decode_element(version: int, key: bytes) -> Connection:
     )
 
 
-def _add_set(builder: NftScriptBuilder, version: int, connections: Collection[Connection]) -> str:
+def _add_set(builder: NftScriptBuilder, version: int, connections: Collection[Connection], *, room: int) -> str:
     elements = [
         f"{local.address} . {local.port} . {remote.address} . {remote.port}"
         for local, remote in connections
         if local.address.version == version
     ]
     endpoint_type = f"ipv{version}_addr . inet_service"
-    definition = f"type {endpoint_type} . {endpoint_type}; flags dynamic; size {len(elements) + 1}"
+    definition = f"type {endpoint_type} . {endpoint_type}; flags dynamic; size {len(elements) + room}"
     return builder.add_set(SET_NAME_BY_IP_VERSION[version], definition, elements)

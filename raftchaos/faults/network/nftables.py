@@ -36,9 +36,10 @@ from raftchaos.common.network.netlink_codec import (
     parse_attribute_list,
     parse_attributes,
 )
-from raftchaos.faults.network import netlink, netns
+from raftchaos.faults.network import connection_sets, netlink, netns
 from raftchaos.faults.network.netlink import GenerationChangedError, NetlinkMessage
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.network.sock_diag import Connection
 
 # The NFT_MSG_* message types of linux/netfilter/nf_tables.h, followed by two netlink flags.
 _NEW_TABLE = 0
@@ -164,7 +165,16 @@ def is_live(table: str, name: str) -> bool:
     )
 
 
-def read_set_keys(table: str, set_name: str) -> list[bytes]:
+def read_connections(table: str, name: str) -> set[Connection]:
+    """Return the connections in the `connection_sets` of one injection."""
+    return {
+        connection_sets.decode_element(version, key)
+        for version, set_name in connection_sets.SET_NAME_BY_IP_VERSION.items()
+        for key in _read_set_keys(table, f"{name}.{set_name}")
+    }
+
+
+def _read_set_keys(table: str, set_name: str) -> list[bytes]:
     """Return the keys of a set's elements, or an empty list if the set does not exist."""
     keys = []
     for body in _query(_GET_ELEMENT, encode_attribute(_TABLE_NAME, table) + encode_attribute(_SET_NAME, set_name)):

@@ -12,9 +12,9 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from raftchaos.faults.network import sock_diag, stray_syn
+from raftchaos.faults.network import nftables, sock_diag, stray_syn
 from raftchaos.faults.network.exemptions import Exemptions
-from raftchaos.faults.network.ruleset import Network, PacketMatch, Ports
+from raftchaos.faults.network.ruleset import Network, PacketMatch, Ports, RuleSpec
 from raftchaos.faults.network.sock_diag import TcpSocket
 from raftchaos.faults.selection.model import SocketOwner, Traffic
 
@@ -50,20 +50,20 @@ def find_selected(packet_match: PacketMatch) -> list[TcpSocket]:
     return _select_traffic(packet_match.traffic, connections)
 
 
-def reset(packet_match: PacketMatch, found_earlier: Sequence[TcpSocket]) -> ResetCounts:
-    """Reset the selected connections at both ends. Rules that reject their outgoing packets must be in place.
+def reset(rule_spec: RuleSpec) -> ResetCounts:
+    """Reset the selected connections at both ends. The rules must be in place, and record the connections they reject.
 
     Each local socket is made to send a packet, so the rules have the last word on what is selected, and the program
     gets ECONNRESET as from a real server.
 
-    Args:
-        found_earlier: The result of `find_selected` before the rules were installed. The rules may have reset some of
-            these connections since, of which their remote ends know nothing.
+    The rules reset a busy connection before it can be listed, so only their record shows it. Its remote end has to be
+    told as well, or a server would wait for its request forever.
     """
+    packet_match = rule_spec.packet_match
     current = find_selected(packet_match)
     stray_syn.send_to_local_ends(connection.ends for connection in current)
     survivors = _wait_until_closed(current)
-    ended = {connection.ends for connection in (*found_earlier, *current)}
+    ended = nftables.read_connections(rule_spec.table, rule_spec.name) | {connection.ends for connection in current}
     ended -= {connection.ends for connection in survivors}
     stray_syn.send_to_remote_ends(ended)
     if not _is_decided_by_sockets(packet_match):

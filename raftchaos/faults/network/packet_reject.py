@@ -25,13 +25,10 @@ class PacketRejectFault(PacketFilterFault[PacketRejectParameters]):
         self, injection: NetworkInjection, parameters: PacketRejectParameters, rule_spec: RuleSpec, lease_end: float
     ) -> None:
         """Install the rules, and then reset the open connections, so that their successors are refused."""
-        if not parameters.resets_open_connections:
-            await super().install(injection, parameters, rule_spec, lease_end)
-            return
-        packet_match = rule_spec.packet_match
-        found = await self.call_in_namespace(injection, partial(open_connections.find_selected, packet_match))
         await super().install(injection, parameters, rule_spec, lease_end)
-        counts = await self.call_in_namespace(injection, partial(open_connections.reset, packet_match, found))
+        if not parameters.resets_open_connections:
+            return
+        counts = await self.call_in_namespace(injection, partial(open_connections.reset, rule_spec))
         if closed_count := counts.rejected + counts.aborted:
             # The rules have already counted a packet of each connection that they rejected.
             counters.add(injection.effect, {"affected": counts.aborted, "closed": closed_count})
@@ -40,7 +37,8 @@ class PacketRejectFault(PacketFilterFault[PacketRejectParameters]):
 
 
 def _action(parameters: PacketRejectParameters) -> PacketAction:
-    return replace(reject_action(parameters.reject_with), passes_stray_syns=parameters.resets_open_connections)
+    resets = parameters.resets_open_connections
+    return replace(reject_action(parameters.reject_with), passes_stray_syns=resets, records_connections=resets)
 
 
 def make(host: Host) -> PacketRejectFault:

@@ -126,6 +126,8 @@ class PacketAction:
     """The traffic classes in which the packets are delayed, if the action is a delay."""
     passes_stray_syns: bool = False
     """Whether the packets of `stray_syn` are spared."""
+    records_connections: bool = False
+    """Whether the local TCP connections whose outgoing packets get the action are put into `connection_sets`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -321,6 +323,9 @@ def _add_outgoing_chains(
     # so that the kernel routes each packet again after its destination has changed.
     if action.drops_silently:
         output_statement = _action_statement(builder, "do_own", _silent_drop_statements(builder, action.outgoing))
+    elif action.records_connections:
+        statements = [*connection_sets.recording_rules(builder), *action.outgoing]
+        output_statement = _action_statement(builder, "do_own", statements)
     chain_type = "route" if action.drops_silently else "filter"
     # A redirected call crosses loopback on its way to the proxy. After NAT, only the proxy's own call still matches,
     # so the call is delayed once.

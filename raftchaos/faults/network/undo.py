@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos.common.errors import RevertFailed
-from raftchaos.faults.network import connection_sets, netns, nftables, ruleset, sock_diag, stray_syn, tc
+from raftchaos.faults.network import netns, nftables, ruleset, sock_diag, stray_syn, tc
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.stress import process_tree
 
@@ -99,10 +99,7 @@ def _close_and_delete(
 
 def _close_connections(table: str, name: str) -> list[sock_diag.Connection]:
     """Close the connections in an injection's sets, and return those that could not be closed."""
-    connections = set()
-    for version, set_name in connection_sets.SET_NAME_BY_IP_VERSION.items():
-        for key in nftables.read_set_keys(table, f"{name}.{set_name}"):
-            connections.add(connection_sets.decode_element(version, key))
+    connections = nftables.read_connections(table, name)
     sockets = [tcp_socket for tcp_socket in sock_diag.list_sending() if tcp_socket.ends in connections]
     return [tcp_socket.ends for tcp_socket in sockets if not sock_diag.close([tcp_socket])]
 

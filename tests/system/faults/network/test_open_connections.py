@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import select
 import socket
 from collections.abc import Iterator
@@ -13,7 +14,7 @@ import pytest
 from raftchaos.faults.network import stray_syn
 from tests.support.host.network_namespaces import TwoHosts
 from tests.support.host.network_observations import FaultFactory
-from tests.support.host.socket_pairs import SERVER_PORT, SocketPairs, is_silent, is_working, wait_for_error
+from tests.support.host.socket_pairs import SERVER_PORT, SocketPair, SocketPairs, is_silent, is_working, wait_for_error
 
 pytestmark = pytest.mark.root
 
@@ -26,6 +27,8 @@ table inet gateway {{
     chain output {{ type filter hook output priority 0; oif lo accept; ct state invalid drop; }}
 }}
 """
+MAX_POOL_SIZE: Final = 400
+"""Both ends of so many connections fit into the usual limit of open files."""
 ADDRESSES: Final = [SERVER_IPV4, SERVER_IPV6, f"::ffff:{SERVER_IPV4}", "127.0.0.1", "::1", VIRTUAL_ADDRESS]
 
 
@@ -61,6 +64,25 @@ async def test_an_outage_resets_an_idle_connection_at_both_ends(
     effect = await fault.revert()
     assert (effect["closed"], effect["affected"] > 1) == (1, True)
     assert is_working(pairs.connect(address))
+
+
+async def test_an_outage_resets_the_server_of_a_connection_that_is_opened_as_it_begins(
+    pairs: SocketPairs, make: FaultFactory
+) -> None:
+    pool: list[SocketPair] = [pairs.connect(SERVER_IPV4)]
+
+    def connect_until_refused_and_then_send() -> None:
+        try:
+            while len(pool) < MAX_POOL_SIZE:
+                pool.append(pairs.connect(SERVER_IPV4))
+        except OSError:
+            for pair in reversed(pool):
+                with contextlib.suppress(OSError):
+                    pair.client.send(b"?")
+
+    fault = make("packet_reject", hosts=SERVER_IPV4, ports=SERVER_PORT)
+    await asyncio.gather(fault.inject(), asyncio.to_thread(connect_until_refused_and_then_send))
+    assert all(wait_for_error(pair.server) is ConnectionResetError for pair in pool)
 
 
 async def test_a_closed_idle_connection_is_an_effect_for_the_reaper_too(pairs: SocketPairs, make: FaultFactory) -> None:
@@ -108,7 +130,7 @@ async def test_an_outage_closes_a_connection_that_no_stray_syn_reaches(
 
 @pytest.mark.parametrize("kind", ["packet_reject", "dead_connections"])
 async def test_a_large_pool_is_closed_completely(pairs: SocketPairs, make: FaultFactory, kind: str) -> None:
-    pool = [pairs.connect(SERVER_IPV6) for _ in range(400)]
+    pool = [pairs.connect(SERVER_IPV6) for _ in range(MAX_POOL_SIZE)]
     fault = make(kind, ports=SERVER_PORT)
     await fault.inject()
     assert {wait_for_error(pair.server) for pair in pool} == {ConnectionResetError}
