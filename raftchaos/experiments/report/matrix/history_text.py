@@ -22,6 +22,8 @@ def history_notes(cells: Sequence[MatrixCell], labels: Mapping[CellOutcome, str]
             notes.append(f"{CHANGED_MARK} {cell.experiment} has changed: {_past_text(cell.earlier, labels)}.")
         elif cell.earlier is not None and cell.earlier.verdict is Verdict.FAILED and not cell.is_conclusive:
             notes.append(f"{cell.experiment} was not tested again: {_past_text(cell.earlier, labels)}.")
+    if any(map(_passes_after_failure, cells)):
+        notes.append("One pass does not show that a failure is fixed: some, such as a lost job, depend on timing.")
     for cell in cells:
         if cell.is_accepted_failure:
             notes.append(f"{ACCEPTED_MARK} The failure of {cell.experiment} is accepted: {cell.acceptance}")
@@ -38,4 +40,12 @@ def history_notes(cells: Sequence[MatrixCell], labels: Mapping[CellOutcome, str]
 
 def _past_text(result: PastResult, labels: Mapping[CellOutcome, str]) -> str:
     ended = datetime.fromtimestamp(result.ended_ms / 1000, UTC)
-    return f'on {ended:%Y-%m-%d at %H:%M} UTC, it {result.verdict} with "{labels[result.outcome]}"'
+    label = labels[result.outcome]
+    if result.verdict is Verdict.FAILED and result.outcome in (CellOutcome.RESUMED, CellOutcome.DEGRADED):
+        # The cause of such a failure, for example lost jobs, is not a part of the outcome.
+        return f"on {ended:%Y-%m-%d at %H:%M} UTC, it failed, although the service {label} (task {result.task})"
+    return f'on {ended:%Y-%m-%d at %H:%M} UTC, it {result.verdict} with "{label}"'
+
+
+def _passes_after_failure(cell: MatrixCell) -> bool:
+    return cell.verdict is Verdict.PASSED and cell.earlier is not None and cell.earlier.verdict is Verdict.FAILED

@@ -21,7 +21,13 @@ from raftchaos.experiments.reasons.steady_state import Confounded, NotRecoveredU
 from raftchaos.experiments.report.junit import MissingReport, experiment_suite
 from raftchaos.experiments.report.matrix import formats, text
 from raftchaos.experiments.report.matrix.cells import build_matrix, judge_cell
-from raftchaos.experiments.results.dependency_matrix import CellFinding, CellOutcome, CellPosition, FaultKind
+from raftchaos.experiments.results.dependency_matrix import (
+    CellFinding,
+    CellOutcome,
+    CellPosition,
+    FaultKind,
+    PastResult,
+)
 from raftchaos.experiments.results.report import ProbeState, TaskReport
 from raftchaos.experiments.results.tasks import AssertionOutcome, ObservedService
 from raftchaos.experiments.state.resolved import AssertionKind
@@ -224,6 +230,16 @@ def test_a_failed_audit_is_not_called_an_assertion() -> None:
     report = with_reason(report, WritesVerified("jobs", 9, 0, 0, True, lost=DefectiveWrites(1, ((5, 5),), 0, 0)))
     cell = judge_cell(DOWN, replace(report, task=replace(report.task, reason_category=ReasonCategory.ASSERTION)))
     assert str(cell.explanation).startswith("of 9 confirmed writes")
+
+
+@pytest.mark.parametrize("earlier_verdict", [Verdict.PASSED, Verdict.FAILED])
+def test_a_pass_after_a_failure_is_not_presented_as_a_fix(earlier_verdict: Verdict) -> None:
+    earlier = PastResult("task-1", 0, earlier_verdict, CellOutcome.RESUMED)
+    cell = replace(judge_cell(DOWN, recovered(Verdict.PASSED, None, RESUMED)), earlier=earlier)
+    notes = " ".join(text.matrix_table([cell]).notes)
+    has_failed = earlier_verdict is Verdict.FAILED
+    assert ("it failed, although the service resumed (task task-1)" in notes) == has_failed
+    assert ("One pass does not show" in notes) == has_failed
 
 
 def test_a_service_that_misses_a_new_address_is_told_where_addresses_are_cached() -> None:
