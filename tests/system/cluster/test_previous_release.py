@@ -228,7 +228,7 @@ def test_an_upgrade_peer_by_peer_loses_no_request_and_no_task(
     with SteadyTraffic(system.clients) as traffic:
         assert system.wait_task(cluster.submit(system.document(), first, id="before"), first) == set(cluster.peers)
         # This task is running while the first peer is upgraded, and is paused while the leadership changes releases.
-        cluster.submit(orchestration("parallel", [outage("long", 40)], {"names": [last.name]}), last, id="across")
+        cluster.submit(orchestration("parallel", [outage("long", 90)], {"names": [last.name]}), last, id="across")
         wait_until(last.injected_faults, 30, "the long task's fault is active")
 
         first.type("node", "drain", first.name, "--wait")
