@@ -9,6 +9,9 @@ is no damage. The evidence is a write that the step never makes in a clean run, 
 
 A step that writes the same in every run, as when it computes a total anew, cannot be told from one that merely replaces
 the damaged data. That is not taken for a repair.
+
+A repair counts only for the trial after which it was seen. Another fault may leave the same data behind, but not what
+the service needs to notice that: a crash also ends its list of the writes to make up for.
 """
 
 from __future__ import annotations
@@ -24,8 +27,8 @@ from raftchaos.scan.history.totals import Measure, TotalEffect
 from raftchaos.scan.history.writes import is_deletion, stored_writes
 from raftchaos.scan.model.profiles import Background, CallKey, RequestProfile, UsualWrite, call_key, route_of_step
 
-TrialResult = tuple[tuple[str, ...], frozenset[tuple[CallKey, int]]]
-"""The requests of a trial, and how many of each usual write it lacks. Trials with equal results share a repair."""
+TrialResult = tuple[bytes, frozenset[tuple[CallKey, int]]]
+"""The key of a trial, and how many of each usual write one of its runs lacks."""
 
 
 @dataclass(frozen=True)
@@ -38,8 +41,8 @@ class LaterSteps:
 
 
 def result_of(history: History, profiles: Mapping[str, RequestProfile]) -> TrialResult:
-    """Return the `TrialResult` of a history, which decides whether the repair of another trial applies to it too."""
-    return (_requests_of(history), frozenset(_missing_writes(history, profiles).items()))
+    """Return the `TrialResult` of a history, which decides whether the repair after another run applies to it too."""
+    return (history.trial.key, frozenset(_missing_writes(history, profiles).items()))
 
 
 def repair_by(later: LaterSteps, profiles: Mapping[str, RequestProfile], background: Background) -> Repair | None:
@@ -80,7 +83,8 @@ def _unusual_writes(later: LaterSteps, profiles: Mapping[str, RequestProfile], b
     """Return the permanent writes that none of the later steps makes in a clean run, without those of a clean-up.
 
     A step with the route of the trial's own request does not count, because that is the client's retry. A step without
-    a profile counts only if it is a GET: it has made no call during learning, as with SQLite, or gets no faults.
+    a profile counts only if it is a GET: it has made no call during learning, as with SQLite, or gets no faults. Its
+    deletions do not count, since it may make them in every run, as a logout does.
     """
     own_routes = set(map(route_of_step, _requests_of(later.history)))
     usual_keys: set[CallKey] = set()
@@ -94,7 +98,8 @@ def _unusual_writes(later: LaterSteps, profiles: Mapping[str, RequestProfile], b
             usual_keys.update(write.key for write in step.known_writes if write.has_changed_data)
         calls = [call for call in later.calls if 0 <= call.started_at - response.sent_at <= response.seconds]
         own_calls = profiles[later.history.trial.request].own_calls(calls, background)
-        writes += [write for write in stored_writes(own_calls) if is_read or not is_deletion(write)]
+        may_delete = is_read and step is not None
+        writes += [write for write in stored_writes(own_calls) if may_delete or not is_deletion(write)]
     return [write for write in writes if call_key(write) not in usual_keys]
 
 

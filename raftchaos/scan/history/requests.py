@@ -179,7 +179,7 @@ class History:
     reported_calls: tuple[Call, ...] = ()
     """The calls that the report shows if `calls` is empty. They are not attributed well enough for a judgment."""
     repair: Repair | None = None
-    """The corrections that later steps made after a trial with the same result. `Knowledge.attributed` sets it."""
+    """The corrections that later steps made after a run of this trial. `Knowledge.attributed` sets it."""
 
     # ---- Of `ProcedureName.READ_BACK` and `ProcedureName.REFILL`
     wrong_responses: tuple[WrongResponse, ...] | None = None

@@ -90,6 +90,26 @@ def test_a_step_without_a_profile_counts_only_if_it_reads(name: str, is_repaired
     assert is_high(judge(unsafe_retry.CHECK, service, later)) != is_repaired
 
 
+def test_the_repair_after_an_error_does_not_excuse_the_same_loss_in_a_crash() -> None:
+    service = sign_up(WALLET)
+    trial = next(trial for trial in repetitions.crashes(service.profile) if trial.call == ACCOUNT.name)
+    crash = service.history(trial, [structs.replace(ACCOUNT, **RESET)], [], (503, 400))
+    knowledge = knowledge_of(service.profile, PAGE)
+    knowledge.baselines[service.profile.name] = service.baseline
+    knowledge.observe(later_steps(refused_retry(service), PAGE, [WALLET]))
+
+    assert is_high(unsafe_retry.CRASH_CHECK.judge(knowledge.attributed(crash), service.profile, knowledge))
+
+
+def test_a_deletion_by_a_step_without_a_profile_is_no_repair() -> None:
+    service = Service([READ, WALLET])
+    later = later_steps(
+        service.race_history(WALLET, [WALLET]), profile("GET /close", [READ]), [write("DELETE wallets")]
+    )
+
+    assert is_high(judge(race_condition.CHECK, service, later))
+
+
 def test_a_row_without_the_data_of_the_request_is_no_repair() -> None:
     service = sign_up(WALLET)
     effect = (replace(each, has_request_data=True, fixed_values=frozenset()) for each in service.profile.effect)
