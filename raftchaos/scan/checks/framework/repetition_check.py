@@ -346,13 +346,19 @@ def _is_spare_row(anomaly: Anomaly, comparison: Comparison[Baseline]) -> bool:
 
 
 def _is_tombstone(insert: Call, writes: Sequence[Call], classifier: Classifier) -> bool:
-    """Return whether a new row has the ID of a deleted one, and no other number than an ID of its own."""
+    """Return whether a new row has the ID of a deleted one, and no other number than an ID of its own.
+
+    A document and the result of a subquery may hold an amount that the trace does not show.
+    """
+    kinds = {assignment.kind for change in insert.changes for assignment in change.assignments}
+    if kinds & {ValueKind.DOCUMENT, ValueKind.COMPUTED}:
+        return False
     deleted_ids = {condition.digest for write in filter(is_deletion, writes) for condition in write.conditions}
     numbers = list(numbers_in(insert).values())
-    other_numbers = [number for number in numbers if number not in deleted_ids]
+    deleted_count = len(deleted_ids.intersection(numbers))  # An amount may happen to equal such an ID.
     previous_updates = (update for update, write in updates_before_inserts(writes) if write is insert)
     has_own_id = any(numbers_in(update).keys() & classifier.id_counters for update in previous_updates)
-    return len(other_numbers) < len(numbers) and len(other_numbers) <= (1 if has_own_id else 0)
+    return deleted_count > 0 and len(numbers) - deleted_count <= (1 if has_own_id else 0)
 
 
 def _is_unused_row(anomaly: Anomaly, run: Run, baseline: CopyBaseline) -> bool:

@@ -122,11 +122,13 @@ def beside_creation(usual: list[Call], second: Sequence[Call] = (), second_statu
     return service
 
 
-def race_of_deletions(second_status: int = 200, **values: int) -> Weakness:
+def race_of_deletions(second_status: int = 200, further: Sequence[Assignment] = (), **values: int) -> Weakness:
     """Judge two deletions at once, each of which reserves eight IDs for rows with the given values."""
 
     def work(last_id: int) -> list[Call]:
-        return [next_id(last_id), write("INSERT chores", chore_id=last_id - 7, **values)]
+        insert = write("INSERT chores", chore_id=last_id - 7, **values)
+        change = structs.replace(insert.change, assignments=(*insert.change.assignments, *further))
+        return [next_id(last_id), structs.replace(insert, change=change)]
 
     service = beside_creation([READ, *work(108), DELETE_HOST], second_status=second_status)
     held, *rest = work(124)
@@ -146,12 +148,18 @@ def test_a_counter_of_ids_may_have_gaps_in_every_request_that_adds_rows() -> Non
     ("second_status", "values"),
     [
         pytest.param(200, {"host": HOST_ID, "refund": 50}, id="an amount"),
+        pytest.param(200, {"host": HOST_ID, "refund": HOST_ID}, id="an amount that equals the ID"),
         pytest.param(200, {}, id="no deleted ID"),
         pytest.param(404, {"host": HOST_ID}, id="refused in sequence"),
     ],
 )
 def test_only_a_mere_record_of_a_deletion_may_be_spare(second_status: int, values: dict[str, int]) -> None:
     assert race_of_deletions(second_status, **values).severity is Severity.HIGH
+
+
+@pytest.mark.parametrize("kind", [ValueKind.DOCUMENT, ValueKind.COMPUTED])
+def test_a_value_that_may_hide_an_amount_is_no_mere_record_of_a_deletion(kind: ValueKind) -> None:
+    assert race_of_deletions(further=[Assignment("refund", kind, "")], host=HOST_ID).severity is Severity.HIGH
 
 
 def test_a_number_by_which_nothing_is_selected_is_a_sequence_only_in_its_own_request() -> None:
