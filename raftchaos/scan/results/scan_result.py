@@ -131,7 +131,7 @@ class Variant(Record, frozen=True):
     sites: tuple[Site, ...] = ()
     """The site of each of its trials."""
     text: str = ""
-    """What its first trial has shown, in full sentences."""
+    """What its first trial has shown, and what its symptoms have, in full sentences."""
     details: FindingDetails = FindingDetails()
 
     @property
@@ -197,7 +197,7 @@ class Finding(Record, frozen=True, kw_only=True):
             replay=self.replay,
             request=self.site.request,
             sites=tuple(own_sites.elements()),
-            text=self.description.text,
+            text=" ".join(description.text for description in (self.description, *self.symptoms)),
             details=self.details,
         )
 

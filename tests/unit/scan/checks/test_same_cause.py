@@ -111,6 +111,16 @@ def test_a_report_keeps_the_replay_of_each_request(form: str) -> None:
         assert form not in ("html", "json") or finding.description.text in text
 
 
+def test_a_finding_that_joins_another_keeps_the_text_of_its_symptom() -> None:
+    other = ignored("items")
+    symptom = replace(other.description, text="The worker stopped afterward.")
+    findings = join_same_cause([ignored("hosts"), replace(other, symptoms=(symptom,))])
+
+    (reported,) = build_scan_report(ScanResult(findings=tuple(findings))).findings
+
+    assert symptom.text in reported.variants[0].text
+
+
 def test_an_accepted_finding_does_not_accept_the_same_flaw_in_a_new_request() -> None:
     known = [ignored("hosts"), ignored("items")]
     accepted = with_findings([], join_same_cause(known))
