@@ -54,14 +54,23 @@ def keep_details(report: ScanReport, requested_files: Sequence[Path] = ()) -> st
         if file.suffix in (SCAN_FORMATS["html"], SCAN_FORMATS["markdown"]):
             return str(file)
     try:
-        descriptor, name = tempfile.mkstemp(prefix="raftchaos-scan-", suffix=SCAN_FORMATS["markdown"])
-        with open(descriptor, "w", encoding="utf-8", errors="replace") as stream:
-            stream.write(sanitize(render_scan_report(report, "markdown")))
+        path = _write_temporary_report(sanitize(render_scan_report(report, "markdown")))
     except OSError:
         return "scan again with --verbose or --report FILE."
-    path = Path(name)
     # The value of that variable is often too long for a line.
-    return f"$TMPDIR/{path.name}" if path.parent == Path(os.environ.get("TMPDIR", "")) else name
+    return f"$TMPDIR/{path.name}" if path.parent == Path(os.environ.get("TMPDIR", "")) else str(path)
+
+
+def _write_temporary_report(text: str) -> Path:
+    """Write a new file that only the user can read. Raise `OSError` if that fails, and leave no part of it."""
+    descriptor, name = tempfile.mkstemp(prefix="raftchaos-scan-", suffix=SCAN_FORMATS["markdown"])
+    try:
+        with open(descriptor, "w", encoding="utf-8", errors="replace") as stream:
+            stream.write(text)
+    except OSError:
+        os.unlink(name)
+        raise
+    return Path(name)
 
 
 def read_accepted(file: Path) -> tuple[AcceptedEntry, ...]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 import stat
 import sys
 import tempfile
@@ -290,6 +291,19 @@ def test_the_details_are_kept_in_a_private_file_unless_the_user_has_asked_for_a_
     assert details == f"$TMPDIR/{file.name}"
     assert "Not fully tested" in file.read_text()
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
+
+
+def test_details_that_do_not_fit_leave_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    report = build_scan_report(RESULT)
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (100, hard_limit))
+    try:
+        details = keep_details(report)
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, (soft_limit, hard_limit))
+    assert "--verbose" in details
+    assert not list(tmp_path.iterdir())
 
 
 def test_each_option_of_the_scan_itself_is_in_a_group() -> None:
