@@ -14,6 +14,7 @@ from raftchaos.common.verdict import Verdict
 from raftchaos.reports.text import as_sentence, count_of, format_count, format_duration
 from raftchaos.scan.model.cases import Case, Gap, GapKind
 from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.results.next_step import Action, main_obstacles, next_action
 from raftchaos.scan.results.report import Ending, ReportedFinding
 from raftchaos.scan.results.scan_result import Refusal, ScanResult, severity_rank
@@ -162,7 +163,10 @@ def _describe_refusals(refusals: Sequence[Refusal]) -> str:
     first = refusals[0]
     others = " and others" if first.other_requests or len(refusals) > 1 else ""
     quote = f': "{clip(first.message, _MAX_QUOTE_BYTES)}"' if first.message else ""
-    return f"the service kept refusing {_shorten(first.request)}{others}{quote}"
+    request = _shorten(first.request)
+    if first.outcome.kind is OutcomeKind.NOT_REACHED:
+        return f"the service kept refusing a step before {request}{quote}"
+    return f"the service kept refusing {request}{others}{quote}"
 
 
 def _decisive_note(obstacle: Reason, result: ScanResult) -> Case | None:

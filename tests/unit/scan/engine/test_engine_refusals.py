@@ -14,10 +14,10 @@ from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.results.progress import RequestRefused, ScanEvent
-from raftchaos.scan.results.scan_result import ScanResult
+from raftchaos.scan.results.scan_result import Refusal, ScanResult
 from raftchaos.scan.results.verdict import Policy, decide
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.wording.summary import build_scan_report
@@ -173,3 +173,12 @@ async def test_a_flow_is_dropped_as_a_whole_with_the_message_of_its_refused_step
     assert set(refusal.requests) == {f"POST /{step}" for step in flow.split()}
     assert (refusal.outcome.status, refusal.message) == (403, "limit exceeded")
     assert (result.findings, result.stopped_by) == ((), Gap.REQUEST_REJECTED)
+
+
+def test_the_ending_does_not_blame_a_step_that_was_never_reached() -> None:
+    outcome = Outcome(OutcomeKind.NOT_REACHED, 403, detail="POST /orders got 403")
+    refusal = Refusal(request="POST /pay", outcome=outcome, other_requests=("POST /orders",))
+
+    ending = build_scan_report(ScanResult(refusals=(refusal,), trials=9)).ending
+
+    assert ending.reason == "Why: the service kept refusing a step before POST /pay."
