@@ -332,7 +332,8 @@ class Cluster:
                 node_statuses = {node["name"]: node["status"] for node in nodes}
                 if any(node_statuses.get(other.name) != "active" for other in peers):
                     return False
-                if _is_promotion_due(nodes, peer.get("/api/v1/autopilot")):
+                has_autopilot = all(node["version"] != "0.3.0" for node in nodes)
+                if has_autopilot and _is_promotion_due(nodes, peer.get("/api/v1/autopilot")):
                     return False
             return True
 

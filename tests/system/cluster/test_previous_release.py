@@ -36,7 +36,9 @@ from tests.support.processes.kept_alive import KeptAliveHttp, Outcome, SteadyTra
 PREVIOUS_VERSION: Final = "0.3.99"
 COMMIT_OF_0_3_0: Final = "ebe5307d8"
 WHEEL_SOURCES: Final = ("raftchaos", "cli", "setup.cfg", "pyproject.toml", "README.md", "LICENSE")
-TASK_TIMEOUT_SECONDS: Final = 90.0
+LONG_FAULT_SECONDS: Final = 90
+"""The duration of a fault that must outlast the upgrade of one peer, also on a busy machine."""
+TASK_TIMEOUT_SECONDS: Final = LONG_FAULT_SECONDS + 50.0
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
@@ -228,7 +230,9 @@ def test_an_upgrade_peer_by_peer_loses_no_request_and_no_task(
     with SteadyTraffic(system.clients) as traffic:
         assert system.wait_task(cluster.submit(system.document(), first, id="before"), first) == set(cluster.peers)
         # This task is running while the first peer is upgraded, and is paused while the leadership changes releases.
-        cluster.submit(orchestration("parallel", [outage("long", 90)], {"names": [last.name]}), last, id="across")
+        cluster.submit(
+            orchestration("parallel", [outage("long", LONG_FAULT_SECONDS)], {"names": [last.name]}), last, id="across"
+        )
         wait_until(last.injected_faults, 30, "the long task's fault is active")
 
         first.type("node", "drain", first.name, "--wait")
