@@ -289,6 +289,8 @@ def _untested_parts(result: ScanResult) -> Iterator[Reason]:
     if is_selection:
         return
     for operation in result.operations:
+        if operation.gap is Gap.REQUEST_REJECTED:  # Each of its dropped requests is a reason already.
+            continue
         if operation.gap is not None and kind_of_gap(operation.gap) is not GapKind.OUT_OF_SCOPE:
             reason = _untested(operation.gap, operation.name, _requirement_of_operation(operation, result))
             yield replace(reason, site=Site(operation.name))

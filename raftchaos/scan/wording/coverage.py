@@ -298,10 +298,11 @@ def describe_gaps(result: ScanResult) -> tuple[str, ...]:
         sentences.append(f"The scan did not get to {names}: {explanation}.")
     for explanation, sites in sorted(untested.items(), key=lambda item: (_rank_of_kind(item[1][0]), -len(item[1]))):
         sentences.append(f"{_count_by_kind(sites)}, namely {_describe_sites(sites)}: {explanation}.")
+    # A refusal has its own sentence, which names the dropped requests.
     operations = [
         SkippedRequest(operation.gap, operation.name, operation.cause)
         for operation in result.operations
-        if operation.gap is not None and operation.gap is not Gap.EXCLUDED
+        if operation.gap is not None and operation.gap not in (Gap.EXCLUDED, Gap.REQUEST_REJECTED)
     ]
     sentences += _describe_notes(result, untested.keys())
     sentences += describe_skipped(operations, result.requests)

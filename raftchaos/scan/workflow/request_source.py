@@ -361,7 +361,7 @@ class ServiceRequests:
         skipped = [SkippedRequest(_early_ending(result), operation.name) for operation in self.maker.operations]
         skipped += [SkippedRequest(Gap.REQUEST_FAILS, name) for name in self._taken_names]
         skipped += [*self.unreached_requests(result), *self.maker.skipped_requests, *self.skipped_own_requests]
-        return scanned_operations(self._api.document, self._plan.operations, scanned, skipped)
+        return scanned_operations(self._api.document, self._plan.operations, scanned, skipped, result.refusals)
 
 
 def _is_sequence(request: HttpScanRequest) -> bool:

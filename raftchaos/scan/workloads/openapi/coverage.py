@@ -6,25 +6,34 @@ from collections.abc import Iterable, Sequence
 
 from raftchaos.scan.inputs.openapi.document import PATH_VARIABLE, Document, Operation, OperationOptions
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.results.scan_result import DocumentedOperation, SkippedRequest
+from raftchaos.scan.results.scan_result import DocumentedOperation, Refusal, SkippedRequest
 
 
 def scanned_operations(
-    document: Document, options: OperationOptions, request_names: Iterable[str], skipped: Iterable[SkippedRequest]
+    document: Document,
+    options: OperationOptions,
+    request_names: Iterable[str],
+    skipped: Iterable[SkippedRequest],
+    refusals: Iterable[Refusal] = (),
 ) -> tuple[DocumentedOperation, ...]:
     """Return all operations of a document, each with the reason why it is left out, if it is.
 
     Args:
         request_names: The requests and the steps that work, including those of `--url` and `--flow`.
         skipped: The requests that were left out for a known reason.
+        refusals: The refusals after which the scan has dropped some of the working requests.
     """
-    sent = {_operation_of(name, document.operations) for name in request_names}
+    dropped_names = {name for refusal in refusals for name in refusal.requests}
+    dropped = {_operation_of(name, document.operations) for name in dropped_names}
+    sent = {_operation_of(name, document.operations) for name in request_names if name not in dropped_names}
     selected = set(document.select(options))
     reasons = {entry.request: entry for entry in skipped}
     operations = []
     for operation in document.operations:
         if operation in sent:
             operations.append(DocumentedOperation(operation.name, operation.writes))
+        elif operation in dropped:
+            operations.append(DocumentedOperation(operation.name, operation.writes, Gap.REQUEST_REJECTED))
         elif operation in selected:
             entry = reasons.get(operation.name, SkippedRequest(Gap.REQUEST_FAILS, operation.name))
             operations.append(DocumentedOperation(operation.name, operation.writes, entry.reason, entry.cause))

@@ -4,17 +4,24 @@ from __future__ import annotations
 
 import json
 
-from raftchaos.scan.inputs.openapi.document import OperationOptions, parse_document
-from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.results.scan_result import SkippedRequest
+from raftchaos.scan.inputs.openapi.document import Document, OperationOptions, parse_document
+from raftchaos.scan.model.cases import Gap, Site
+from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.results.scan_result import Refusal, ScanResult, SkippedRequest
+from raftchaos.scan.results.sites import CountedSite, SiteKind
+from raftchaos.scan.wording.summary import build_scan_report
 from raftchaos.scan.workloads.openapi.coverage import scanned_operations
 
 PATHS = ("/orders", "/orders/{id}", "/orders/search", "/orders/{id}/pay", "/refunds", "/admin/reset")
 
 
-def test_an_operation_is_scanned_if_any_working_request_stands_for_it() -> None:
+def read_document() -> Document:
     paths = {path: {"post": {"responses": {"200": {"description": "Done"}}}} for path in PATHS}
-    document = parse_document(json.dumps({"openapi": "3.0.3", "paths": paths}).encode(), "the document")
+    return parse_document(json.dumps({"openapi": "3.0.3", "paths": paths}).encode(), "the document")
+
+
+def test_an_operation_is_scanned_if_any_working_request_stands_for_it() -> None:
+    document = read_document()
     requests = ["POST /orders", "POST /orders/search?q=a", "POST /orders/*/pay (2)", "GET /refunds"]
     skipped = [SkippedRequest(Gap.NO_RECORD, f"POST {path}") for path in ("/orders/{id}", "/orders/{id}/pay")]
 
@@ -25,3 +32,18 @@ def test_an_operation_is_scanned_if_any_working_request_stands_for_it() -> None:
         "POST /refunds": Gap.REQUEST_FAILS,
         "POST /admin/reset": Gap.EXCLUDED,
     }
+
+
+def test_an_operation_does_not_count_as_scanned_if_all_of_its_requests_were_dropped() -> None:
+    requests = [*(f"POST {path.replace('{id}', '*')}" for path in PATHS), "POST /orders (2)"]
+    dropped = ("POST /refunds", "POST /orders/*/pay", "POST /orders (2)")
+    refusals = (Refusal(request=dropped[0], outcome=Outcome(OutcomeKind.BAD_STATUS, 403), other_requests=dropped[1:]),)
+    site = CountedSite(SiteKind.CALL, Site("POST /orders", "db", "SELECT carts"))
+
+    operations = scanned_operations(read_document(), OperationOptions(), requests, [], refusals)
+    report = build_scan_report(ScanResult(sites=(site,), operations=operations, refusals=refusals))
+
+    assert report.ending.coverage == "Tested 1 of 1 fault site in 4 of 6 operations."
+    assert "Scanned 4 of 6 operations." in report.notes
+    assert sum(reason.code == Gap.REQUEST_REJECTED for reason in report.reasons) == len(dropped)
+    assert sum("refunds" in sentence for sentence in report.not_tested) == 1
