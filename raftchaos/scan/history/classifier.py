@@ -19,7 +19,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, ValueKind, WriteOperation
-from raftchaos.scan.history.sequences import id_counters_of, numbers_in, updates_before_inserts
+from raftchaos.scan.history.sequences import (
+    CounterKind,
+    id_counters_of,
+    kind_of_counter,
+    numbers_in,
+    updates_before_inserts,
+)
 from raftchaos.scan.model.profiles import Background, CallKey, ColumnKey, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import Basis, Classification, Role, TableOverrides
@@ -243,19 +249,26 @@ class Classifier:
         """Return whether a write only keeps a record about data, so that a wrong one does little harm."""
         return self.classify(write, request).role in (Role.BOOKKEEPING, Role.HISTORY)
 
-    def is_sequence(self, column: ColumnKey, request: RequestProfile) -> bool:
-        """Return whether a request takes numbers from a column, so that a further step only leaves a gap."""
+    def classify_counter(self, column: ColumnKey, request: RequestProfile) -> CounterKind | None:
+        """Classify a column from which a request seems to take numbers. Return None for any other column."""
         if column in request.sequences:
-            return True
+            _, table, name = column
+            is_id = column in self.id_counters or self.classify_column(table, name).role is Role.ARBITRARY_NUMBER
+            return CounterKind.SEQUENCE if is_id else kind_of_counter(column, request)
         if column not in self.id_counters:
-            return False
-        return any(column in numbers_in(update) for update, _ in updates_before_inserts(request.last_calls))
+            return None
+        takes_id = any(column in numbers_in(update) for update, _ in updates_before_inserts(request.last_calls))
+        return CounterKind.SEQUENCE if takes_id else None
+
+    def may_be_sequence(self, column: ColumnKey, request: RequestProfile) -> bool:
+        """Return whether a request may take numbers from a column, so that a further step is no certain damage."""
+        return self.classify_counter(column, request) in (CounterKind.SEQUENCE, CounterKind.UNDECIDED)
 
     def only_takes_number(self, write: Call, request: RequestProfile) -> bool:
-        """Return whether a write changes a sequence of its request, and besides that at most a time."""
+        """Return whether a write changes what may be a sequence of its request, and besides that at most a time."""
         values = ((change.table, each) for change in write.changes for each in change.assignments)
         columns = {(write.proxy, table, each.column) for table, each in values if each.kind is not ValueKind.TIME}
-        return bool(columns) and all(self.is_sequence(column, request) for column in columns)
+        return bool(columns) and all(self.may_be_sequence(column, request) for column in columns)
 
     def is_write_of_readers(self, write: Call, table: str | None = None) -> bool:
         """Return whether a reading request writes the same columns, of a table whose role the user has not named."""

@@ -9,6 +9,9 @@ stores a number in another table. The trace has no results, so that number is ma
 
 A sequence is a *counter of IDs* if requests select rows by the column that gets its number. Other requests take their
 IDs from it too, even if their own trace cannot show that, as when they reserve several for one INSERT.
+
+A running balance that is copied to a ledger has the second form too. So unless such a counter hands out IDs, the rows
+must tell which of the two it is (`CounterKind`).
 """
 
 from __future__ import annotations
@@ -16,14 +19,27 @@ from __future__ import annotations
 import itertools
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from enum import Enum, auto
 
 from raftchaos.proxy.results.calls import Call, Change, ConditionKind, ValueKind, WriteOperation
 from raftchaos.scan.model.profiles import ColumnKey, RequestProfile
+from raftchaos.scan.model.rows import CellKind, RowChanges
 from raftchaos.scan.model.transactions import returns_data
 
 
+class CounterKind(Enum):
+    """The purpose of a column that has the form of a sequence."""
+
+    SEQUENCE = auto()
+    """A further step only leaves a gap."""
+    BALANCE = auto()
+    """The number falls with each request, so a further step takes something away, as from an account or a stock."""
+    UNDECIDED = auto()
+    """The evidence fits both, so a further step is a suspicion."""
+
+
 def sequences_in(calls_per_send: Sequence[Sequence[Call]]) -> frozenset[ColumnKey]:
-    """Return the sequences on which some normal sends agree."""
+    """Return the columns that have the form of a sequence in all of some normal sends."""
     # The key is a counter, a column that is written later, and whether that column copies the counter. The value has
     # the counter's row and the number for each send.
     uses: defaultdict[tuple[ColumnKey, ColumnKey, bool], dict[int, tuple[str, str]]] = defaultdict(dict)
@@ -46,6 +62,35 @@ def sequences_in(calls_per_send: Sequence[Sequence[Call]]) -> frozenset[ColumnKe
         if is_number and len(by_send) == len(calls_per_send):
             sequences.add(counter)
     return frozenset(sequences)
+
+
+def kind_of_counter(counter: ColumnKey, profile: RequestProfile) -> CounterKind:
+    """Return what the statements and the rows of a request show about one of its `sequences`."""
+    if not any(counter in numbers_in(call) for call in profile.last_calls):
+        return CounterKind.SEQUENCE  # The request does not set the number, so its statement adds one.
+    kinds = {_kind_in_rows(counter, changes) for changes in profile.row_changes}
+    return kinds.pop() if len(kinds) == 1 else CounterKind.UNDECIDED
+
+
+def _kind_in_rows(counter: ColumnKey, changes: RowChanges) -> CounterKind:
+    """Return what the rows of one normal send show about a counter that the request sets.
+
+    A deposit of 1 makes a balance grow by one too. The rows have only digests, so any other new amount may be that 1.
+    """
+    dependency, table, column = counter
+    table_names = (table.lower(), table.lower().rpartition(".")[2])  # A statement may add a needless schema.
+    updates = []
+    for row in changes.rows:
+        if row.operation is WriteOperation.UPDATE and row.dependency == dependency and row.table in table_names:
+            updates += [cell for cell in row.cells if cell.column.lower() == column.lower()]
+    steps = [update.difference for update in updates]
+    if any(step is not None and step < 0 for step in steps):
+        return CounterKind.BALANCE
+    if steps != [1]:
+        return CounterKind.UNDECIDED
+    new_cells = (cell.after for row in changes.rows if row.operation is WriteOperation.INSERT for cell in row.cells)
+    has_amount = any(cell.kind is CellKind.NUMBER and cell != updates[0].after for cell in new_cells)
+    return CounterKind.UNDECIDED if has_amount else CounterKind.SEQUENCE
 
 
 def id_counters_of(profiles: Sequence[RequestProfile]) -> frozenset[ColumnKey]:

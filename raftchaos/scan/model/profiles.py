@@ -316,7 +316,7 @@ class RequestProfile(RequestTraits):
     row_changes: tuple[RowChanges, ...] = ()
     """The rows that each of the last sends has changed. There are none unless several were read."""
     sequences: frozenset[ColumnKey] = frozenset()
-    """The counters from which it takes a number; see `raftchaos.scan.history.sequences`."""
+    """The counters from which it seems to take a number; see `raftchaos.scan.history.sequences`."""
     known_writes: frozenset[KnownWrite] = frozenset()
     """The writes that were made without faults, in any send or by the idle service."""
     job_calls: tuple[JobCall, ...] = ()

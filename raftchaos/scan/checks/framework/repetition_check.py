@@ -13,7 +13,7 @@ from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.row_effects import rows_show
-from raftchaos.scan.history.sequences import numbers_in, updates_before_inserts
+from raftchaos.scan.history.sequences import CounterKind, numbers_in, updates_before_inserts
 from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, certain
 from raftchaos.scan.history.serializability.baselines import Baseline, CopyBaseline
 from raftchaos.scan.history.serializability.comparison import UNFINISHED_KINDS, Comparison, CopyComparison
@@ -48,6 +48,12 @@ REPAIRED_LATER: Final = NotTested(
     "the request left its data incomplete or doubled, but a later step of the flow repaired that. Make sure that "
     "nothing uses the data until then",
     GapKind.NOTE,
+)
+MAY_BE_BALANCE: Final = NotTested(
+    "may_be_balance",
+    "a number that the request copies to a new row changed once too often, which is harmless for a counter but not "
+    "for a balance. Change a balance in the transaction that adds its row, and only once",
+    GapKind.SUSPICIOUS,
 )
 NOTHING_STORED: Final = NotTested(
     "nothing_stored",
@@ -185,12 +191,14 @@ def lacks_all_data(comparison: CopyComparison) -> bool:
 
 
 def note_on(comparison: Comparison[Baseline], anomalies: Sequence[Anomaly]) -> NotTested | None:
-    """Return the note that doubtful anomalies get in place of a finding, or None if there are none."""
+    """Return the note or the suspicion that doubtful anomalies get in place of a finding, or None without any."""
     if not anomalies:
         return None
     anomalies = [anomaly for anomaly in anomalies if not comparison.is_repaired(anomaly)]
     if not anomalies:
         return REPAIRED_LATER
+    if any(_may_be_doubled_balance(anomaly, comparison) for anomaly in anomalies):
+        return MAY_BE_BALANCE
     undecided = [anomaly for anomaly in anomalies if not _is_tolerated(anomaly, comparison)]
     name = (undecided or anomalies)[0].quantity.name
     return NotTested(
@@ -199,6 +207,13 @@ def note_on(comparison: Comparison[Baseline], anomalies: Sequence[Anomaly]) -> N
         "which may be intended, as for a log, a skipped number or an unfinished attempt. Make sure that it is",
         GapKind.NOTE,
     )
+
+
+def _may_be_doubled_balance(anomaly: Anomaly, comparison: Comparison[Baseline]) -> bool:
+    """Return whether a column of data has made a further step, and is not known to be a sequence."""
+    is_surplus = anomaly.kind in (AnomalyKind.DUPLICATE, AnomalyKind.UNBALANCED)
+    is_undecided = comparison.baseline.counter_kind(anomaly.quantity) is CounterKind.UNDECIDED
+    return is_surplus and is_undecided and not comparison.may_grow(anomaly.quantity)
 
 
 def _is_tolerated(anomaly: Anomaly, comparison: Comparison[Baseline]) -> bool:

@@ -17,7 +17,8 @@ times and most background work. The orders that a run may match are its *baselin
 requests.
 
 An *anomaly* is a difference from the orders. It violates the invariant only if three premises hold, and each exception
-of the oracle says that one of them may not. The anomaly is then *doubtful*, and gives only a note.
+of the oracle says that one of them may not. The anomaly is then *doubtful*, and gives only a note. It gives a
+suspicion if the evidence cannot tell a sequence from a running balance.
 
 | the premise | it may not hold for |
 |---|---|

@@ -23,6 +23,7 @@ from raftchaos.scan.history.effects import count_calls, normal_transactions
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History, is_refusal
 from raftchaos.scan.history.row_effects import common_quantities
+from raftchaos.scan.history.sequences import CounterKind
 from raftchaos.scan.history.serializability.counts import usual_count
 from raftchaos.scan.history.serializability.runs import Order, Run, agreed
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
@@ -95,15 +96,16 @@ class Baseline(ABC):
             return role
         return self.classifier.classify_column(quantity.name, quantity.column).role
 
-    def is_sequence(self, quantity: Quantity) -> bool:
-        """Return whether a column hands out numbers, which may have gaps."""
+    def counter_kind(self, quantity: Quantity) -> CounterKind | None:
+        """Return the kind of a column that seems to hand out numbers. Either request may show what it is."""
         column = (*quantity.table, quantity.column or "")
-        return any(self.classifier.is_sequence(column, profile) for profile in self.own_profiles)
+        kinds = {self.classifier.classify_counter(column, profile) for profile in self.own_profiles}
+        return next((kind for kind in CounterKind if kind in kinds), None)
 
     def may_grow(self, quantity: Quantity, write: Call) -> bool:
         """Return whether each attempt may add to a quantity, as to a log, a queue, or a sequence with gaps."""
         role = self.role_of(quantity, write)
-        return role.is_incidental or role is Role.QUEUE or self.is_sequence(quantity)
+        return role.is_incidental or role is Role.QUEUE or self.counter_kind(quantity) is CounterKind.SEQUENCE
 
     def is_foreign(self, write: Call) -> bool:
         """Return whether the idle service or a reading request makes a write too."""

@@ -12,6 +12,7 @@ from typing import Final
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ValueKind, WriteOperation
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.later_work import LaterWork
+from raftchaos.scan.history.sequences import CounterKind
 from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect
 from raftchaos.scan.history.serializability.baselines import Baseline
 from raftchaos.scan.history.serializability.readings import number_changes
@@ -71,7 +72,7 @@ class Premises:
         """
         if anomaly.kind not in _SURPLUS_KINDS:
             return False
-        if self._baseline.is_sequence(anomaly.quantity):
+        if self._baseline.counter_kind(anomaly.quantity) in (CounterKind.SEQUENCE, CounterKind.UNDECIDED):
             return True
         has_sequences = self._writes[anomaly.quantity].protocol is not CallProtocol.SQLITE
         is_hidden_amount = anomaly.is_only_in_rows and anomaly.aspect is Aspect.AMOUNT

@@ -41,8 +41,8 @@ class SingleSendRows:
         roles = [self._classifier.classify_table(quantity.name, self._profile).role]
         if quantity.column is not None:
             roles.append(self._classifier.classify_column(quantity.name, quantity.column).role)
-        is_sequence = self._classifier.is_sequence((*quantity.table, quantity.column or ""), self._profile)
-        return not is_sequence and not any(role.is_incidental for role in roles)
+        may_be_sequence = self._classifier.may_be_sequence((*quantity.table, quantity.column or ""), self._profile)
+        return not may_be_sequence and not any(role.is_incidental for role in roles)
 
     @cached_property
     def anomalies(self) -> list[Anomaly]:

@@ -10,6 +10,7 @@ These are the rules, in their order. *Copies* are races and retries of one reque
 | `_is_undone`            | every run       | has got the value in which all orders end, and then another       |
 | `_lacks_update`         | every run       | has not got the value, or the update, that all orders give it     |
 | `_is_applied_again`     | copies          | has got more different numbers than any order gives it            |
+| `_follows_both_copies`  | retries         | is a running balance, and has changed as often as by two copies   |
 | `_repeated_number`      | races           | has the same number in two rows, where the order has two numbers  |
 | `_other_new_numbers`    | races           | has other numbers in its new rows                                 |
 | `_other_final_state`    | races           | ends with another size or value (if known, else the next two)     |
@@ -18,8 +19,8 @@ These are the rules, in their order. *Copies* are races and retries of one reque
 | `_further_rows`         | races           | was updated in more rows, although the order refuses a request    |
 
 The first three demand only what all orders have in common, so they hold even if a request has failed. The others
-compare a race with one order at a time. It is an anomaly if it differs from each order. If a pair matches just one
-order, the result is `UNBALANCED`: harmless by itself, but the other data must then fit the same order.
+compare a run with one order at a time. It is an anomaly if it differs from each order. If a pair or a balance matches
+just one order, the result is `UNBALANCED`: harmless by itself, but the other data must then fit the same order.
 """
 
 from __future__ import annotations
@@ -63,6 +64,8 @@ def compare_values(column: Quantity, run: Run, orders: Sequence[Order], baseline
     anomaly = comparison.with_all_orders()
     if anomaly is None and run.is_race:
         anomaly = comparison.with_each_order()
+    elif anomaly is None:
+        anomaly = comparison.with_two_copies()
     return None if anomaly is None else _with_last_update(anomaly, run)
 
 
@@ -143,6 +146,26 @@ class _ColumnComparison:
 
     def _digests_of_last_row(self) -> list[str]:
         return [update.digest for update in self._updates if update.row_digest == self._updates[-1].row_digest]
+
+    # ---- The rule for retries
+
+    def with_two_copies(self) -> Anomaly | None:
+        """Return an unbalanced anomaly if a running balance matches only the order of two copies."""
+        if not self._follows_both_copies():
+            return None
+        return Anomaly(AnomalyKind.UNBALANCED, self._column, Aspect.CHANGE_COUNT, matched_order=1)
+
+    def _follows_both_copies(self) -> bool:
+        """Return whether a number that is copied to new rows has got as many values as two copies give it."""
+        has_both_orders = self._run.is_of_copies and len(self._orders) > 1
+        if not (has_both_orders and self._updates) or self._baseline.counter_kind(self._column) is None:
+            return False
+        once, twice = (
+            agreed(order, lambda serial: len(_digests(serial.effect.updates(self._column)))) for order in self._orders
+        )
+        if not once or once == twice:
+            return False
+        return len(set(self._digests_of_last_row())) == twice and not self._ends_as_usual()
 
     # ---- The rules for races
 

@@ -17,14 +17,17 @@ from raftchaos.proxy.results.calls import (
     ValueKind,
     WriteOperation,
 )
-from raftchaos.scan.checks.framework.check import Weakness
+from raftchaos.scan.checks.framework.check import Judgment, Weakness
+from raftchaos.scan.checks.framework.repetition_check import MAY_BE_BALANCE
 from raftchaos.scan.history.classifier import Classifier
-from raftchaos.scan.history.sequences import id_counters_of, sequences_in
+from raftchaos.scan.history.sequences import CounterKind, id_counters_of, sequences_in
 from raftchaos.scan.history.serializability.anomalies import AnomalyKind
-from raftchaos.scan.model.cases import NotTested
+from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.profiles import Background
 from raftchaos.scan.model.roles import NO_OVERRIDES
+from raftchaos.scan.model.rows import RowChanges
+from tests.support.changed_rows import ServiceWithRows, inserted, rows, updated
 from tests.support.repeated_requests import READ, Service, anomalies, write
 from tests.support.scan_traces import call, in_sequence, profile
 
@@ -77,10 +80,9 @@ def box_office(first: list[Call], *, is_sequence: bool) -> Service:
     return service
 
 
-@pytest.mark.parametrize(("first", "second"), [(increment(), increment()), (setting(1), setting(2))])
-def test_only_a_sequence_may_grow_in_a_failed_attempt(first: Call, second: Call) -> None:
-    usual = [setting(0) if first.change.assignments[0].kind is ValueKind.NUMBER else first, ticket(1)]
-    attempts = ([first, ticket(1)], [second, ticket(2)])
+def test_only_a_sequence_may_grow_in_a_failed_attempt() -> None:
+    usual = [increment(), ticket(1)]
+    attempts = (usual, [increment(), ticket(2)])
     assert anomalies(box_office(usual, is_sequence=False).retry(*attempts)) == [(AnomalyKind.DUPLICATE, "shows")]
     service = box_office(usual, is_sequence=True)
     assert isinstance(service.retry(*attempts), NotTested)
@@ -92,6 +94,88 @@ def test_a_second_ticket_is_a_finding_beside_a_sequence() -> None:
     service = box_office([increment(), ticket(1)], is_sequence=True)
     judgment = service.retry([increment(), ticket(1), increment()], [increment(), ticket(2)])
     assert anomalies(judgment) == [(AnomalyKind.DUPLICATE, "tickets")]
+
+
+# ---- Running balances
+
+
+class Ledger:
+    """A request that changes a shared number by `step`, and then stores the result in a new row, beside `values`."""
+
+    def __init__(self, step: int, *, is_recognized: bool = True, is_read: bool = True, **values: int) -> None:
+        self._step = step
+        self._is_read = is_read
+        self._values = values
+        copy_count = 1 if is_recognized else 2
+        self.service = ServiceWithRows(
+            self.calls(1),
+            [] if is_recognized else self.calls(2),
+            once=lambda run: self.rows(start=10 * run, steps=1, entries=1),
+            twice=lambda run: self.rows(start=10 * run, steps=copy_count, entries=copy_count),
+        )
+        sequences = sequences_in([in_sequence(self.calls(send)) for send in (1, 2, 3)])
+        self.service.profile = replace(self.service.profile, sequences=sequences)
+        self.service.baseline.profile = self.service.profile
+
+    def _total(self, steps: int) -> int:
+        return 1000 + steps * self._step
+
+    def calls(self, steps: int) -> list[Call]:
+        total = self._total(steps)
+        update = structs.replace(write("UPDATE accounts", total=total), is_idempotent=True)
+        return [update, write("INSERT entries", total_after=total, **self._values)]
+
+    def rows(self, start: int, steps: int, entries: int) -> RowChanges:
+        if not self._is_read:
+            return RowChanges()
+        end = start + steps
+        new_rows = [inserted("entries", total_after=self._total(end - age), **self._values) for age in range(entries)]
+        return rows(updated("accounts", total=(self._total(start), self._total(end))), *new_rows)
+
+    def retry_with_further_step(self) -> Judgment:
+        return self.service.with_rows(self.rows(start=50, steps=2, entries=1)).retry(self.calls(51), self.calls(52))
+
+
+@pytest.mark.parametrize("is_recognized", [True, False])
+@pytest.mark.parametrize("step", [-25, -1])
+def test_a_balance_that_a_retry_debits_twice_is_high(step: int, is_recognized: bool) -> None:
+    judgment = Ledger(step, is_recognized=is_recognized, amount=-step).retry_with_further_step()
+
+    assert "accounts" in [table for _, table in anomalies(judgment)]
+    assert judgment.severity is Severity.HIGH
+
+
+@pytest.mark.parametrize("is_recognized", [True, False])
+@pytest.mark.parametrize(
+    ("step", "is_read"),
+    [
+        pytest.param(-25, False, id="rows not read"),
+        pytest.param(25, True, id="a deposit"),
+        pytest.param(1, True, id="a deposit of one"),
+    ],
+)
+def test_a_number_that_may_be_a_balance_is_a_suspicion(step: int, is_read: bool, is_recognized: bool) -> None:
+    ledger = Ledger(step, is_recognized=is_recognized, is_read=is_read, amount=abs(step))
+
+    assert ledger.retry_with_further_step() is MAY_BE_BALANCE
+
+
+@pytest.mark.parametrize("is_recognized", [True, False])
+def test_a_number_that_grows_by_one_without_an_amount_may_have_gaps(is_recognized: bool) -> None:
+    judgment = Ledger(1, is_recognized=is_recognized).retry_with_further_step()
+
+    assert judgment is None or judgment.kind is GapKind.NOTE
+
+
+@pytest.mark.parametrize("is_read", [True, False])
+def test_a_balance_may_change_twice_with_two_entries_or_a_refund(is_read: bool) -> None:
+    ledger = Ledger(-25, is_recognized=False, is_read=is_read, amount=25)
+    service = ledger.service.with_rows(ledger.rows(start=50, steps=2, entries=2))
+    assert service.retry(ledger.calls(51), ledger.calls(52), fault="lose_reply") is None
+
+    refund, _ = ledger.calls(50)
+    service = ledger.service.with_rows(ledger.rows(start=50, steps=1, entries=1))
+    assert service.retry(ledger.calls(51), ledger.calls(51), cleanup=[refund]) is None
 
 
 # ---- Counters of IDs
@@ -173,7 +257,7 @@ def test_an_id_that_is_handed_out_twice_is_high() -> None:
         return [by_host_id(READ), next_id(number), write("INSERT hosts", host_id=number)]
 
     service = beside_creation(creation(1), creation(2))
-    assert service.baseline.classifier.is_sequence(NEXT_ID, service.profile)
+    assert service.baseline.classifier.classify_counter(NEXT_ID, service.profile) is CounterKind.SEQUENCE
     _, held, insert = creation(3)
 
     judgment = service.race(held, creation(3), after_release=[insert])
