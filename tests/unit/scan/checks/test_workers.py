@@ -301,11 +301,11 @@ def test_every_format_has_every_kind_of_finding(form: str, state: WorkerState) -
         assert "<b> " not in text
 
 
-def test_findings_are_grouped_by_cause_and_an_exit_comes_last() -> None:
+def test_findings_are_grouped_by_cause_and_listed_as_they_were_found() -> None:
     exits = [trial_result(fault, worker=WorkerState.EXITED) for fault in (WorkerFault.RESTART, WorkerFault.RESETS)]
     losses = [trial_result(fault, not_done=1) for fault in (WorkerFault.PAUSE, WorkerFault.HALF_OPEN)]
     fingerprints = [finding.fingerprint for finding in report_of([*exits, *losses]).findings]
-    assert fingerprints == ["unfinished_jobs:queue:lost_reply", "recovery:queue:worker_exited"]
+    assert fingerprints == ["recovery:queue:worker_exited", "unfinished_jobs:queue:lost_reply"]
 
 
 def test_a_subscription_alone_gets_trials() -> None:
