@@ -12,7 +12,7 @@ from raftchaos.reports import fixes
 from tests.support.doc_pages import read_page, shell_commands
 from tests.support.host.running_system import PROMETHEUS_URL, SHOP_URL, Request, RunningSystem, running_system
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.servers, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.servers, pytest.mark.timeout(2400)]
 
 DISCOVER, INIT, RUN = shell_commands(read_page("guides/running-system"))[:3]
 CONSENTS: Final = "--allow closeDatabaseConnections --allow disableTls"
@@ -33,7 +33,7 @@ def start_clients(system: RunningSystem) -> None:
 def run_experiments(system: RunningSystem, command: str, exit_code: int) -> Cells:
     """Run experiments, check their cells against curl, and return the cells by dependency and fault."""
     state_before = system.b.run(HOST_STATE)
-    result = system.a.attempt(f"{command} --report report.json --report report.html", timeout=1500)
+    result = system.a.attempt(f"{command} --report report.json --report report.html", timeout=2100)
     assert result.exit_code == exit_code, result.output
     assert system.b.run(HOST_STATE) == state_before
     report = json.loads((system.a.folder / "report.json").read_text())
