@@ -27,7 +27,8 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
     duration = f"{finding.duration_ms / 1000:.0f} s"
     match finding.cause:
         case ServiceCause.REQUESTS_WELL:
-            return f"{finding.count} requests met the fault, such as {subject}, and all answers were as good as before"
+            requests = "1 request" if finding.count == 1 else f"{finding.count} requests"
+            return f"{requests} met the fault, such as {subject}, and all answers were as good as before"
         case ServiceCause.WORK_RESUMED:
             return "the service's work resumed, which alone does not show that no job was lost"
         case ServiceCause.ANSWERS_FAILED:

@@ -418,8 +418,10 @@ def _requests_that_met_faults(
     for fault in steps:
         # Only whole seconds count, because a request just outside of the fault proves nothing.
         until_ms = MAX_INT64 if fault.kind is PeriodKind.ONE_SHOT else fault.end_ms
+        # On a busy node, a record covers more than a second, so the first one may reach back before the fault.
+        later_seconds = between(exposed, fault.start_ms)[1:]
         step_requests: Counter[str] = Counter()
-        for second in between(exposed, fault.start_ms + SECOND_MS, until_ms):
+        for second in between(later_seconds, fault.start_ms + SECOND_MS, until_ms):
             for route in second.activity.routes:
                 if expectations.dependency is None:
                     step_requests[route.route] += route.good

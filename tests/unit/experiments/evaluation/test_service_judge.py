@@ -396,6 +396,13 @@ def test_a_read_only_connection_gets_time_for_a_write(connection: dict[str, int]
     assert judge_service(seconds, [fault], Expectations("shop", "redis")).objection is None
 
 
+def test_a_request_in_a_long_record_that_began_before_the_fault_has_not_met_it() -> None:
+    seconds = records((CACHED, 31), (activity(), 15), (CACHED, 10))
+    seconds[30] = Second(31_200, CACHED)
+    fault = FaultPeriod("cut off", 30_100, 45_100)
+    assert judge_service(seconds, [fault], Expectations("shop", None)).finding.cause is Cause.WORK_RESUMED
+
+
 def test_a_gap_in_the_records_rules_out_a_survival() -> None:
     seconds = records((SHOP, 60))
     fault = FaultPeriod("down", 30_000, 50_000)
