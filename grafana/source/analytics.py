@@ -26,7 +26,7 @@ VARIABLES: Final = ("node", "proxy", "objective", "series", "lookahead")
 
 _SHORT_LOOKAHEAD: Final = "30m"
 _WAITING_FOR_READINGS: Final = "Waiting for six minutes of readings of a selected series"
-_WAITING_FOR_OBJECTIVE: Final = "Waiting for an objective: raftchaos objective add"
+_WAITING_FOR_OBJECTIVE: Final = "Waiting for an objective with enough readings"
 # The empty alternatives keep the series that have no proxy or no objective.
 _ALL_SERIES: Final = AnalyzedSeries('proxy=~"$proxy|", objective=~"$objective|"')
 

@@ -135,6 +135,7 @@ _TASKS: Final = Row(
             Query(quantile(0.5, "raftchaos_task_duration_seconds", "mode"), "{{mode}} p50"),
             Query(quantile(0.95, "raftchaos_task_duration_seconds", "mode"), "{{mode}} p95"),
             unit="s",
+            points=True,
             width=24,
         ),
     ),
@@ -149,6 +150,7 @@ _RAFT: Final = Row(
             Query(quantile(0.5, "raftchaos_raft_commit_seconds"), "p50"),
             Query(quantile(0.99, "raftchaos_raft_commit_seconds"), "p99"),
             unit="s",
+            points=True,
         ),
         heatmap_panel(
             "Distribution of commit latency",

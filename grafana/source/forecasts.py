@@ -73,9 +73,9 @@ def forecast_panel(name: str, series: AnalyzedSeries, lookahead: str, *, unit: s
     expression = f"({past} or {future} or {newest('limit')}) and {same_series} {series.closest_to_limit(lookahead)}"
     panel = lines(
         f"Forecast of {name}",
-        "Straight lines lead from the present to one point of the forecast. The band is its 95 % interval or, for a "
-        "resource that will run out, reaches the limit within the 80 % range of that time. Where is the selected "
-        "series that is closest to its limit heading?",
+        "Straight lines lead from the present to one point of the forecast. The band is its 95 % interval. For a "
+        "resource that will run out, the band shows only how much later that may happen, and `raftchaos status` also "
+        "says how much sooner. Where is the selected series that is closest to its limit heading?",
         Query(expression, "{{statistic}}"),
         band=("upper", "lower"),
         colors={"upper": "light-blue", "lower": "light-blue", "predicted": BLUE, "limit": RED},

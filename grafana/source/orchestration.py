@@ -117,6 +117,7 @@ _STEPS: Final = Row(
             Query(quantile(0.5, "raftchaos_step_duration_seconds", "result"), "{{result}} p50"),
             Query(quantile(0.95, "raftchaos_step_duration_seconds", "result"), "{{result}} p95"),
             unit="s",
+            points=True,
         ),
         heatmap_panel(
             "Duration of all steps",
@@ -129,6 +130,7 @@ _STEPS: Final = Row(
             Query(quantile(0.5, "raftchaos_task_duration_seconds"), "p50"),
             Query(quantile(0.95, "raftchaos_task_duration_seconds"), "p95"),
             unit="s",
+            points=True,
         ),
         bars(
             "Verdicts",
@@ -185,7 +187,7 @@ _FAULTS: Final = Row(
             "Nodes with faults and their limit",
             "Does the blast radius stay within its limit?",
             Query(cluster("raftchaos_blast_radius_nodes"), "{{job}} under faults"),
-            Query(cluster("raftchaos_blast_radius_limit_nodes"), "{{job}} bound"),
+            Query(cluster("raftchaos_blast_radius_limit_nodes"), "{{job}} limit"),
         ),
         lines(
             "Lease age of each peer",
@@ -199,6 +201,7 @@ _FAULTS: Final = Row(
             Query(quantile(0.5, "raftchaos_revert_seconds"), "p50"),
             Query(quantile(0.95, "raftchaos_revert_seconds"), "p95"),
             unit="s",
+            points=True,
         ),
         lines(
             "Time to detect",
@@ -206,6 +209,7 @@ _FAULTS: Final = Row(
             Query(quantile(0.5, "raftchaos_detection_seconds"), "p50"),
             Query(quantile(0.95, "raftchaos_detection_seconds"), "p95"),
             unit="s",
+            points=True,
         ),
         lines(
             "Failed reverts by fault",

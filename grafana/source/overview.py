@@ -29,6 +29,11 @@ NAME: Final = "raftchaos-overview"
 PURPOSE: Final = "Whether an experiment can be started now, and whether the last one left everything as it was."
 VARIABLES: Final = ("node",)
 
+_PROCESS_PANEL_HEIGHT: Final = 11
+"""Enough for a legend with all processes of three peers."""
+_UPTIME_PANEL_HEIGHT: Final = 14
+"""Enough for a bar for each process that three peers usually run."""
+
 _SERVICE_HEALTH: Final = (
     f"{selector('raftchaos_health_score', component='total')}"
     f" and ignoring (component) {selector('raftchaos_health_score', component='availability')} >= 0"
@@ -245,6 +250,7 @@ ROWS: Final = (
                 per_node(f"max by (instance) ({selector('raftchaos_raft_log_index')})", "log"),
                 per_node(f"max by (instance) ({selector('raftchaos_raft_commit_index')})", "committed"),
                 per_node(f"max by (instance) ({selector('raftchaos_raft_applied_index')})", "applied"),
+                height=_PROCESS_PANEL_HEIGHT,
             ),
             lines(
                 "CPU of each process",
@@ -253,6 +259,7 @@ ROWS: Final = (
                     f"sum by (instance, component) ({rate('raftchaos_process_cpu_seconds_total')})", "{{component}}"
                 ),
                 unit="percentunit",
+                height=_PROCESS_PANEL_HEIGHT,
             ),
             lines(
                 "Memory of each process",
@@ -262,11 +269,13 @@ ROWS: Final = (
                     "{{component}}",
                 ),
                 unit="bytes",
+                height=_PROCESS_PANEL_HEIGHT,
             ),
             lines(
                 "Open descriptors",
                 "Does a peer's process leak file descriptors?",
                 per_node(f"sum by (instance, component) ({selector('raftchaos_process_open_fds')})", "{{component}}"),
+                height=_PROCESS_PANEL_HEIGHT,
             ),
             lines(
                 "Restarted processes",
@@ -274,7 +283,7 @@ ROWS: Final = (
                 per_node(
                     f"sum by (instance, component) ({growth('raftchaos_process_restarts_total')})", "{{component}}"
                 ),
-                height=11,
+                height=_UPTIME_PANEL_HEIGHT,
             ),
             bars(
                 "Uptime of each process",
@@ -286,7 +295,7 @@ ROWS: Final = (
                 ),
                 unit="s",
                 width=12,
-                height=11,
+                height=_UPTIME_PANEL_HEIGHT,
             ),
         ),
         open=False,

@@ -94,6 +94,7 @@ def lines(
     unit: str = "none",
     thresholds: Thresholds = NEUTRAL,
     stacked: bool = False,
+    points: bool = False,
     band: tuple[str, str] | None = None,
     colors: Mapping[str, str] | None = None,
     default_color: str | None = None,
@@ -105,7 +106,8 @@ def lines(
     """Return a time series panel whose axis starts at zero.
 
     `band` gives the legends of an upper and a lower series, between which the area is filled. `colors` fixes the colors
-    of series by name, and `default_color` that of all others. `empty` replaces the `waiting_text`.
+    of series by name, and `default_color` that of all others. `empty` replaces the `waiting_text`. `points` marks each
+    value, for series that exist only briefly after a rare event and would be too short to see.
     """
     builder = _common(timeseries.Panel(), title, question, queries, unit, thresholds)
     legend = common.VizLegendOptions().show_legend(True).display_mode(kinds.LegendDisplayMode.LIST)
@@ -118,6 +120,8 @@ def lines(
     _set_colors(builder, colors)
     if default_color:
         builder.color_scheme(builders.FieldColor().mode(models.FieldColorModeId.FIXED).fixed_color(default_color))
+    if points:
+        builder.show_points(kinds.VisibilityMode.ALWAYS)
     if stacked:
         # The line of a series that is zero would outline the series below it, such as healthy traffic in red.
         builder.line_width(0)
