@@ -22,16 +22,15 @@ from tests.support.processes.browser_driver import Browser, chromium
 IMAGES = Path(__file__).parents[3] / "docs" / "img"
 COLORS = 128
 MARGIN = 16  # pixels below the last element
+OMITTED_FROM_CONSOLE = "main .card:not(.timeline), .timeline .line:has(.moment), .timeline .hint"
+"""The tables, the slider and the hint, without which the picture is low enough for the top of the README."""
 EXPERIMENT: dict[str, Any] = {
     "apiVersion": "raftchaos.io/v1",
     "kind": "ChaosOrchestration",
     "metadata": {"name": "payments-in-trouble"},
     "spec": {
         "description": "Does checkout survive slow and failing payments?",
-        "steadyState": [
-            {"name": "few requests fail", "type": "traffic", "expect": {"maxErrorRate": 0.4}},
-            {"name": "payments go on", "type": "traffic", "expect": {"minRequestsPerSecond": 10}},
-        ],
+        "steadyState": [{"name": "few requests fail", "type": "traffic", "expect": {"maxErrorRate": 0.4}}],
         "steps": [
             {
                 "name": name,
@@ -58,13 +57,20 @@ async def _save_screenshot(browser: Browser, name: str, last_selector: str) -> N
     reduced.save(IMAGES / f"{name}.png", optimize=True)
 
 
+async def _hide(browser: Browser, selector: str) -> None:
+    """Hide the elements that `selector` matches, also after the page has drawn them again."""
+    await browser.value("document.adoptedStyleSheets = [new CSSStyleSheet()]")
+    await browser.value(f"document.adoptedStyleSheets[0].insertRule({selector!r} + '{{display: none !important}}')")
+
+
 async def _take_screenshots(browser: Browser, client: Client, link: str) -> None:
     await browser.open(link)
     await browser.width(1280, 720)
-    await browser.sees("It is safe to start")
+    await browser.sees("Latest experiments")
     task = await client.submit(EXPERIMENT)
     await browser.value(f"location.hash = '#/tasks/{task.id}'")
     await browser.until("document.querySelectorAll('.bar.run').length === 6")
+    await _hide(browser, OMITTED_FROM_CONSOLE)
     await asyncio.sleep(8)  # Let the second step run for a while.
     await _save_screenshot(browser, "console-live", ".timeline")
     await client.wait(task.id)
