@@ -300,8 +300,8 @@ def _bar(axis: TimeAxis, begin_ms: int, end_ms: int, css_class: str, tooltip: st
     return tag("rect", title, x=f"{left_percent:.3f}%", width=width, height="100%", class_=css_class, fill=color)
 
 
-def _fault_shading(report: TaskReport, axis: TimeAxis) -> Markup:
-    """Return the background that shades the periods in which a fault was active."""
+def fault_periods(report: TaskReport) -> list[tuple[int, int]]:
+    """Return the start and the end of each period in which a fault was active, in milliseconds since the epoch."""
     periods: list[tuple[int, int]] = []
     for run in sorted((run for _, run in all_runs(report) if run.active_ms), key=lambda run: run.active_ms):
         if periods:
@@ -310,7 +310,12 @@ def _fault_shading(report: TaskReport, axis: TimeAxis) -> Markup:
                 periods[-1] = (last_begin_ms, max(last_end_ms, run.faults_ended_ms))
                 continue
         periods.append((run.active_ms, run.faults_ended_ms))
-    return join(*(_bar(axis, begin_ms, end_ms, "shade") for begin_ms, end_ms in periods))
+    return periods
+
+
+def _fault_shading(report: TaskReport, axis: TimeAxis) -> Markup:
+    """Return the background that shades the periods in which a fault was active."""
+    return join(*(_bar(axis, begin_ms, end_ms, "shade") for begin_ms, end_ms in fault_periods(report)))
 
 
 def _chart(

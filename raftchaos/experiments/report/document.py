@@ -127,7 +127,8 @@ def _key_facts(report: TaskReport) -> Facts:
     if any(run.granted_ms and run.has_ended_without_revert for _, run in report_text.all_runs(report)):
         fault_duration = f"for {report_text.UNKNOWN_TIME}"
     elif report.faults_ended_ms and task.started_ms:
-        fault_duration = format_duration((report.faults_ended_ms - task.started_ms) / 1000)
+        active_ms = sum(max(0, end_ms - begin_ms) for begin_ms, end_ms in charts.fault_periods(report))
+        fault_duration = format_duration(active_ms / 1000)
     fault_names = ", ".join(faults)
     time_to_recovery_ms = task.service.time_to_recovery_ms if task.service else None
     facts = {

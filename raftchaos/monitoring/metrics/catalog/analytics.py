@@ -46,8 +46,8 @@ SERIES_METRICS: Final = (
         type="gauge",
         unit="that of the series",
         description="Present value of a series without injected faults, one point of its forecast with the 95 % "
-        "interval or, if a resource runs out, with the band of its 80 % range of times, and the limit that is most at "
-        "risk",
+        "interval or, if a resource runs out, with a band up to the latest time of its 80 % range, and the limit "
+        "that is most at risk",
         labels={**_SERIES_LABELS, "statistic": INSIGHT_VALUES},
     ),
     Metric(

@@ -69,6 +69,16 @@ def test_the_page_of_an_experiment_on_pods_names_them_instead_of_their_nodes() -
     assert "latency on shop/web-1 for" in html
 
 
+def test_a_pause_between_steps_does_not_count_as_time_under_faults() -> None:
+    report = experiment_reports.passed_report()
+    step = report.task.steps[0]
+    starts_ms = (report.task.started_ms, report.task.started_ms + 20_000)
+    runs = [replace(step.runs[0], active_ms=start_ms, ended_ms=start_ms + 6000) for start_ms in starts_ms]
+    steps = tuple(replace(step, runs=(run,)) for run in runs)
+    html = render_reports(replace(report, task=replace(report.task, steps=steps)), form="html")
+    assert "Faults were active12\N{NO-BREAK SPACE}s" in ParsedHtml(html).text
+
+
 def test_no_text_is_markup() -> None:
     page = ParsedHtml(render_reports(experiment_reports.passed_report(HOSTILE_TEXT), form="html"))
     assert sum(tag == "script" for tag, _ in page.tags) == 2
