@@ -150,6 +150,7 @@ async def test_an_analyst_that_stops_reporting_is_stuck_and_keeps_its_warnings(t
     assert analyst.report.insights == (WARNING,)
 
 
+@pytest.mark.simulation
 async def test_the_analyst_has_low_priority_only_while_no_query_is_pending(analyst: AnalystProcess) -> None:
     """Otherwise, on a busy machine, which is when it is queried, it would get too little CPU to answer in time."""
     await analyst.query("metrics", timeout=60.0)
@@ -175,6 +176,7 @@ async def test_the_analyst_has_low_priority_only_while_no_query_is_pending(analy
     await until(lambda: niceness()[0] == idle_niceness)
 
 
+@pytest.mark.simulation
 async def test_the_analyst_records_traffic_answers_queries_and_refuses_invalid_ones(analyst: AnalystProcess) -> None:
     analyst.send(traffic_update(SystemClock()))
     assert 'requests{node="node-1"}' in await metrics(analyst)

@@ -44,6 +44,7 @@ def report_after_update(service: AnalystService) -> AnalystReport:
     return service.tick()
 
 
+@pytest.mark.simulation
 def test_forecasts_are_reported_with_their_outcomes_and_failures(tmp_path: Path) -> None:
     clock = FakeClock(traffic.START + 6 * 60)
     with closing(AnalystService(tmp_path, "node-1", clock)) as service:
@@ -77,6 +78,7 @@ def test_a_warning_is_back_at_once_after_a_restart(tmp_path: Path) -> None:
     assert (most_urgent.metric, most_urgent.status) == ("latency_p95", InsightStatus.BREACHED)
 
 
+@pytest.mark.simulation
 def test_the_time_from_a_fault_to_its_anomaly_is_reported(tmp_path: Path) -> None:
     clock = FakeClock(START)
     service = AnalystService(tmp_path, "node-1", clock)

@@ -19,6 +19,7 @@ from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.results.views import AnomalyType
 
 
+@pytest.mark.simulation
 @settings(max_examples=30, deadline=None)
 @given(
     st.integers(min_value=0, max_value=200),

@@ -58,6 +58,7 @@ def test_the_example_of_the_documentation_runs(capsys: pytest.CaptureFixture[str
     assert 0 <= float(output.split()[-1]) <= 100
 
 
+@pytest.mark.simulation
 def test_a_quiet_recording_is_healthy_and_has_no_anomalies() -> None:
     engine = AdvancedAnalyticsEngine(recorded(120))
     assert engine.get_anomalies(START) == []
@@ -161,6 +162,7 @@ def test_a_recorded_metric_is_decomposed_in_whole_minutes() -> None:
         engine.decompose("requests", 0, START + 3600, step=60, periods=[3600])
 
 
+@pytest.mark.simulation
 def test_a_forecast_ignores_a_past_fault() -> None:
     analytics = ChaosAnalytics()
     generator = np.random.default_rng(4)
@@ -193,6 +195,7 @@ def test_a_forecast_during_or_after_a_fault_starts_now_and_ignores_it(
     assert [point.value for point in points] == pytest.approx([50] * 10, rel=0.01)
 
 
+@pytest.mark.simulation
 def test_a_service_that_never_responds_has_a_health_score_of_zero() -> None:
     analytics = ChaosAnalytics()
     analytics.record_events(START + np.arange(1800.0), "request", latency_ms=50.0)

@@ -113,6 +113,7 @@ def test_a_period_that_the_series_does_not_have_is_ignored() -> None:
     assert fit_model(hourly(ar1(80, 0.0, 3)), 3, periods=(4, 60)).periods == ()
 
 
+@pytest.mark.simulation
 def test_growth_by_a_share_is_modeled_on_a_log_scale() -> None:
     steps = np.random.default_rng(5).normal(0.02, 0.05, 150)
     assert forecast(np.exp(3 + np.cumsum(steps)), 1).log_scale

@@ -43,6 +43,7 @@ def outdated_metrics(engine: AdvancedAnalyticsEngine) -> set[str]:
     return {metric for metric, series in engine.insights.series.items() if series.is_outdated}
 
 
+@pytest.mark.simulation
 def test_steady_traffic_has_insights_after_six_minutes() -> None:
     engine = engine_after(4)
     assert engine.generate_insights() == []
@@ -113,6 +114,7 @@ def test_a_warning_is_listed_once_and_clears_with_its_cause(degraded: Traffic, m
     assert warnings_of(engine) == []
 
 
+@pytest.mark.simulation
 def test_an_active_fault_causes_no_warning_and_a_long_one_suspends_the_insights() -> None:
     broken = Traffic(latency_p95=5000, error_ratio=1)
     engine = engine_after(55, lambda minute: broken if minute >= 50 else Traffic())

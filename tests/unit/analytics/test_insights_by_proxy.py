@@ -78,6 +78,7 @@ def test_an_endpoint_is_not_held_to_more_than_the_objective(objectives: dict[str
     assert all("POST /pay at proxy web" in summary and "history-based limit" in summary for summary in summaries)
 
 
+@pytest.mark.simulation
 def test_analyses_without_a_label_describe_the_worst_proxy() -> None:
     engine = AdvancedAnalyticsEngine(service_with_cache(30, lambda minute: Traffic(latency_p95=100 + 5 * minute)))
     trend = engine.analyze_trend("latency_p95", START, START + 1800)
@@ -111,6 +112,7 @@ def test_a_proxy_that_is_added_or_removed_causes_no_warning_about_its_traffic() 
     assert [insight.proxy for insight in engine.insights.current] == ["web"]
 
 
+@pytest.mark.simulation
 def test_a_warning_outlasts_a_fit_that_timed_out() -> None:
     engine = AdvancedAnalyticsEngine(service_with_cache(10, lambda _: Traffic(error_ratio=0.5)))
     insights_of(engine, "error_ratio")

@@ -63,6 +63,7 @@ def warning() -> Insight:
     return insight
 
 
+@pytest.mark.simulation
 def test_a_disk_that_fills_in_days_alerts_but_is_not_imminent(warning: Insight) -> None:
     assert (warning.is_alerting, warning.is_imminent) == (True, False)
     assert days_to_limit(warning) == pytest.approx(3, abs=0.2)

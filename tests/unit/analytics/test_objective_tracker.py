@@ -195,6 +195,7 @@ def test_a_daily_fault_does_not_become_a_season(is_known: bool) -> None:
     assert (max(point.value for point in forecast.points) < 51) == is_known
 
 
+@pytest.mark.simulation
 def test_a_long_fault_hides_neither_a_breach_nor_an_earlier_warning() -> None:
     shapes = {"hit": raised(line(50), 45, since=60), "filling": line(84, 2), "flat": line(50)}
     tracker = tracking(shapes, 14 * DAY, below=90)
@@ -413,6 +414,7 @@ def since(shape: Shape, start: float) -> Shape:
     return raised(shape, np.nan, -np.inf, start)
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize("is_predecessor_sent", [False, True])
 @pytest.mark.parametrize(
     ("moved_at", "expected"), [(-3 * 3600, NoInsightReason.HISTORY_CUT), (-4 * DAY, InsightStatus.OK)]
@@ -432,6 +434,7 @@ def test_a_changed_label_leaves_a_series_unknown_for_days(
     assert states(tracker) == [InsightStatus.BREACHED, expected, InsightStatus.OK]
 
 
+@pytest.mark.simulation
 def test_a_long_gap_leaves_a_resource_unknown_but_a_new_one_is_not() -> None:
     shapes = {"gap": raised(line(50), np.nan, -9 * DAY, -DAY // 2), "new": since(line(50), -DAY // 2)}
     tracker = tracking(shapes, 14 * DAY, below=90)
@@ -453,6 +456,7 @@ def test_a_rise_that_a_gap_and_a_fault_interrupt_is_not_ok() -> None:
     assert states(tracker) == [InsightStatus.APPROACHING]
 
 
+@pytest.mark.simulation
 def test_a_warning_lasts_while_its_resource_arrives_at_the_limit() -> None:
     shapes = {"a": lambda times: np.minimum(90, 89 + times / 300) - 0.2 * (times // 60 % 3 == 1)}
     tracker = tracking(shapes, 3 * 3600, below=90)

@@ -233,6 +233,7 @@ def test_the_time_that_a_host_was_suspended_is_a_gap(tmp_path: Path) -> None:
     assert math.isnan(storage.load(tmp_path).series("requests", START + 600, START + 660).values[0])
 
 
+@pytest.mark.simulation
 async def test_a_real_analyst_exits_for_a_pause_and_a_query_brings_another(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -22,6 +22,7 @@ USAGES = {
 }
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize("usage", USAGES.values(), ids=USAGES)
 def test_all_estimates_of_a_usage_lie_between_0_and_100_percent(usage: Floats) -> None:
     recording = ChaosAnalytics()

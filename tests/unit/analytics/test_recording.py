@@ -41,6 +41,7 @@ EVENTS = st.lists(
 )
 
 
+@pytest.mark.simulation
 @settings(max_examples=25, deadline=None)
 @given(EVENTS, st.integers(1, 60))
 def test_rings_hold_what_a_plain_dict_does(events: list[tuple[int, str, str, bool]], batch: int) -> None:

@@ -83,6 +83,7 @@ def is_selected(labels: dict[str, str], matchers: tuple[str, ...]) -> bool:
 LABELS = st.dictionaries(st.sampled_from(["namespace", "pod"]), st.text("ab1Z-.é", min_size=1, max_size=5))
 
 
+@pytest.mark.simulation
 @given(st.lists(LABELS, max_size=25), LABELS)
 def test_each_series_is_in_exactly_one_small_part(series: list[dict[str, str]], later: dict[str, str]) -> None:
     parts = split(series, 4)
@@ -91,6 +92,7 @@ def test_each_series_is_in_exactly_one_small_part(series: list[dict[str, str]], 
         assert all(sum(is_selected(labels, part) for part in parts) == 1 for labels in (*series, later))
 
 
+@pytest.mark.simulation
 @given(st.lists(LABELS, max_size=25), st.lists(LABELS, max_size=25))
 def test_a_part_changes_only_if_it_is_too_large(first: list[dict[str, str]], later: list[dict[str, str]]) -> None:
     earlier = split(first, 4) or []

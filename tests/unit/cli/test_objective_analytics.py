@@ -122,6 +122,7 @@ async def test_a_cascade_spans_the_objectives_of_three_peers(
     assert [anomaly.evidence.get("path") for anomaly in anomalies] == [None, None, None, "database → api → web"]
 
 
+@pytest.mark.simulation
 async def test_another_peer_analyzes_each_series(served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path) -> None:
     await analyze_at_node_2(served, tmp_path, {'/var/a b%2F?"{x}': line(50, 100), "lost": STALE}, has_history=True)
     document = json.loads((await ask("analytics", "trend", "disks", "-o", "json")).out)

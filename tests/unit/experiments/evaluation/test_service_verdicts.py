@@ -139,6 +139,7 @@ def test_a_failure_stands_although_the_fault_reports_no_effect() -> None:
     assert driver.finish("t").verdict == "failed"
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize(
     ("keep_alive_seconds", "notices_after", "verdict", "step_seconds"),
     [(None, 20, "passed", 25), (None, 999, "failed", 130), (150, 150, "passed", 155), (7875, 999, "failed", 130)],

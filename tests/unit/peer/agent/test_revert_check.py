@@ -203,5 +203,5 @@ async def test_a_peer_whose_disk_is_full_exempts_nobody_by_its_own_state(
     status = replace(status, quorum=replace(status.quorum, disk_full=("a",)))
     cluster.network.partition("a", "bc")
     monkeypatch.setattr(first.replica, "status", lambda: status)
-    result = await first.revert_checker.confirm(None, TIMEOUT_SECONDS)
+    result = await first.revert_checker.confirm(None, 1.0)  # The others cannot answer, so the whole time passes.
     assert (result.settled, result.exempt_nodes) == (False, ())

@@ -30,6 +30,7 @@ def endpoint(dependencies: Dependencies, name: str, error_status: int) -> Endpoi
     return Endpoint(name, respond)
 
 
+@pytest.mark.simulation
 async def test_a_finding_did_not_occur_only_if_its_own_trial_has_run(dependencies: Dependencies) -> None:
     async def scan(request: str, error_status: int = 503, check: str = "wrong_status") -> ScanResult:
         checks = select_checks(Check, only=[check]).checks
@@ -46,6 +47,7 @@ async def test_a_finding_did_not_occur_only_if_its_own_trial_has_run(dependencie
         assert not build_scan_report(repaired, accepted=[replace(accepted[0], replay=replay)]).absent_findings
 
 
+@pytest.mark.simulation
 async def test_a_scan_that_stops_early_does_not_say_that_a_race_is_gone(shop: SimulatedShop) -> None:
     checks = ["race_condition"]
     accepted = with_findings([], (await shop.scan("deposit", checks)).findings)
@@ -95,6 +97,7 @@ def test_an_accepted_race_does_not_hide_that_of_another_request_for_the_same_dat
 # ---- The requests that an entry covers
 
 
+@pytest.mark.simulation
 async def test_an_accepted_timeout_does_not_cover_a_request_that_loses_its_own(dependencies: Dependencies) -> None:
     async def scan(checkout_timeout: float | None, acceptance: Acceptance) -> ScanResult:
         async def report() -> int:
@@ -118,6 +121,7 @@ async def test_an_accepted_timeout_does_not_cover_a_request_that_loses_its_own(d
     assert build_scan_report(regressed, accepted=accepted, accepts_all=True).verdict is Verdict.PASSED
 
 
+@pytest.mark.simulation
 async def test_an_accepted_timeout_of_a_client_saves_no_trial_of_another_step(shop: SimulatedShop) -> None:
     accepted = [AcceptedEntry("timeout:database", requests=("POST /tally",))]
 

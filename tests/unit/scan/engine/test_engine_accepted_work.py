@@ -89,6 +89,7 @@ async def service(dependencies: Dependencies) -> AsyncIterator[ExportService]:
     await export_service.stop()
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize("finishes_work", [False, True])
 @pytest.mark.parametrize("heartbeat_seconds", [2.4, 4.4, 5.8, 6.2, 6.8])
 async def test_only_finished_work_passes_despite_a_slow_heartbeat(

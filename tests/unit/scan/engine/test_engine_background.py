@@ -28,6 +28,7 @@ from tests.support.scanned_services import (
 from tests.support.virtual_time import VirtualClock
 
 
+@pytest.mark.simulation
 async def test_a_circuit_breaker_a_poller_and_a_coincidence_are_no_findings(
     dependencies: Dependencies, virtual_clock: VirtualClock
 ) -> None:
@@ -118,6 +119,7 @@ async def test_a_request_that_other_clients_also_send_is_repeated_until_its_call
     assert all(profile.may_use("a") for profile in knowledge.profiles.values())
 
 
+@pytest.mark.simulation
 async def test_a_slow_poller_that_coincides_with_a_send_does_not_prevent_a_pass(dependencies: Dependencies) -> None:
     was_sent = asyncio.Event()
 
@@ -142,6 +144,7 @@ async def test_a_slow_poller_that_coincides_with_a_send_does_not_prevent_a_pass(
     assert ("background", "", "b") in passed(result)
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize(
     ("period", "pause_after_error", "verdict"),
     [(1, 0, Verdict.PASSED), (1, 8, Verdict.PASSED), (1, 1000, Verdict.FAILED), (8, 0, Verdict.INCONCLUSIVE)],

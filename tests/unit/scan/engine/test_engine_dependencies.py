@@ -52,6 +52,7 @@ async def test_the_cold_start_and_the_matrix_are_left_out_unless_a_check_needs_t
     assert (loads > 1) is has_met_outage is bool(dependency_matrix(result).rows) is is_explored
 
 
+@pytest.mark.simulation
 async def test_a_flow_fails_over_once_and_each_writing_step_meets_the_timeout_once(shop: SimulatedShop) -> None:
     result = await shop.scan(FLOW, ["timeout", "failover"])
 
@@ -63,6 +64,7 @@ async def test_a_flow_fails_over_once_and_each_writing_step_meets_the_timeout_on
     assert MIN_REFUSALS <= finding.evidence.failed_requests <= 2 * MIN_REFUSALS
 
 
+@pytest.mark.simulation
 async def test_a_statement_without_the_timeout_of_its_client_is_found_and_replays(shop: SimulatedShop) -> None:
     (finding,) = (await shop.scan("report members", ["timeout"])).findings
 
@@ -87,6 +89,7 @@ async def test_steps_take_turns_at_further_held_calls_and_a_scan_passes_without_
     assert not any(counted.reason for counted in result.sites)
 
 
+@pytest.mark.simulation
 async def test_a_replay_finds_its_trial_in_a_step_that_a_scan_does_not_choose(shop: SimulatedShop) -> None:
     (finding,) = (await shop.scan("start_shift end_shift", ["failover"])).findings
     assert finding.site.request == "POST /start_shift"

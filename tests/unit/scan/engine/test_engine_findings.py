@@ -37,6 +37,7 @@ from tests.support.scanned_services import (
 )
 
 
+@pytest.mark.simulation
 async def test_each_missing_timeout_is_blamed_on_its_own_dependency(dependencies: Dependencies) -> None:
     async def cart() -> int:
         await dependencies.call("a", timeout=None)
@@ -83,6 +84,7 @@ async def test_a_call_that_only_a_cold_cache_makes_is_tested_after_a_restart(dep
     assert fingerprints(result) == {"timeout:b"}
 
 
+@pytest.mark.simulation
 async def test_a_new_connection_without_a_timeout_is_found(dependencies: Dependencies) -> None:
     is_connected = False
 

@@ -106,6 +106,7 @@ async def test_a_cancelled_scan_reverts_its_faults_and_lists_the_rest(dependenci
     assert ("timeout", Gap.CANCELLED) in {(entry.check, entry.reason) for entry in result.not_tested}
 
 
+@pytest.mark.simulation
 async def test_an_outage_without_effect_passes_nothing(dependencies: Dependencies) -> None:
     class BypassedProxies:
         """A session whose faults never meet the service's traffic."""

@@ -34,6 +34,7 @@ def refusals(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     return answers
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize(("recovery_seconds", "is_refused"), [(2.0, True), (30.0, False)])
 async def test_polls_for_missing_work_are_refused_only_after_the_time_to_recover(
     shop: SimulatedShop,
@@ -49,6 +50,7 @@ async def test_polls_for_missing_work_are_refused_only_after_the_time_to_recover
     assert set(refusals) == {is_refused}
 
 
+@pytest.mark.simulation
 async def test_no_poll_is_refused_while_a_restarted_worker_may_still_be_starting(
     shop: SimulatedShop, refusals: list[bool], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -85,6 +87,7 @@ async def _store_and_leave_work(request: handlers.Request) -> int:
     return 200
 
 
+@pytest.mark.simulation
 async def test_attempts_after_which_a_resend_has_worked_are_no_suspects_for_later_damage(
     shop: SimulatedShop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -102,6 +105,7 @@ async def test_attempts_after_which_a_resend_has_worked_are_no_suspects_for_late
     assert repeated == ["send POST /store: postgresql_error at database (name=INSERT shipments, count=1)"]
 
 
+@pytest.mark.simulation
 async def test_a_hold_reaches_the_call_of_a_worker_that_has_become_slower(
     shop: SimulatedShop, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -82,6 +82,7 @@ async def test_a_pair_does_damage_and_is_found_and_replayed_until_it_is_repaired
     assert not shop.damaged_names(flow)
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize("flow", ["open_ticket assign escalate", "open_ticket touch_ticket drop_ticket"])
 async def test_a_pair_passes_if_one_request_is_refused_or_its_row_is_gone(shop: SimulatedShop, flow: str) -> None:
     result = await shop.scan(flow, PAIRS)
@@ -90,6 +91,7 @@ async def test_a_pair_passes_if_one_request_is_refused_or_its_row_is_gone(shop: 
     assert tuple(f"POST /{handler}" for handler in flow.split()[1:]) in raced_pairs(result)
 
 
+@pytest.mark.simulation
 async def test_a_flow_that_cannot_run_twice_at_once_passes_and_is_told_what_it_needs(shop: SimulatedShop) -> None:
     result = await shop.scan("start_shift bill end_shift", ["race_condition"])
 
@@ -126,6 +128,7 @@ async def test_a_pair_is_raced_although_its_first_serial_run_has_failed_by_chanc
     assert (await shop.scan(flow, PAIRS)).findings
 
 
+@pytest.mark.simulation
 async def test_pairs_follow_the_first_races_and_a_scan_that_ends_among_them_does_not_pass(
     shop: SimulatedShop,
 ) -> None:

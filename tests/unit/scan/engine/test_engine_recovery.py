@@ -38,6 +38,7 @@ from tests.support.scanned_services import (
 from tests.support.virtual_time import VirtualClock
 
 
+@pytest.mark.simulation
 async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(dependencies: Dependencies) -> None:
     connection = asyncio.Lock()
 
@@ -361,6 +362,7 @@ async def test_stopped_work_that_no_restart_brings_back_neither_passes_nor_fails
     assert service.restarts == len(result.restarts) == int(can_restart)
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize("job_path", ["/receipts", ""], ids=["a write of its own", "the same write as the request"])
 async def test_a_worker_that_stops_until_a_restart_is_a_finding(dependencies: Dependencies, job_path: str) -> None:
     async with asyncio.TaskGroup() as jobs:
@@ -388,6 +390,7 @@ async def test_an_exit_during_the_later_work_is_a_finding(dependencies: Dependen
     assert fingerprints(result) == {"recovery:a:exited"}
 
 
+@pytest.mark.simulation
 async def test_the_restart_for_a_worker_does_not_hide_the_damage_to_another_request(dependencies: Dependencies) -> None:
     async with asyncio.TaskGroup() as jobs:
         service = ServiceWithWorker(dependencies, jobs, pause_seconds=math.inf)

@@ -150,6 +150,7 @@ async def test_the_quote_is_one_short_line_without_secrets_or_control_characters
     assert len(refusal.message) <= 201
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize(
     ("flow", "refused_step"),
     [("open_ticket", "open_ticket"), ("open_ticket approve pay_fee", "approve")],

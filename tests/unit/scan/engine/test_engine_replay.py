@@ -54,6 +54,7 @@ async def test_a_replay_tries_again_if_one_repetition_misses_the_weakness(depend
     assert [finding.check for finding in result.findings] == ["wrong_status"]
 
 
+@pytest.mark.simulation
 async def test_a_replay_does_not_pass_by_other_trials_than_its_own(dependencies: Dependencies) -> None:
     async def cart() -> int:
         return 200 if await dependencies.call("a") else 503
@@ -91,6 +92,7 @@ async def test_damage_to_another_request_is_found_and_replayed(dependencies: Dep
     assert fingerprints(replayed) == {"recovery:a:never_recovered"}
 
 
+@pytest.mark.simulation
 async def test_a_replay_tells_a_different_weakness_from_its_own(dependencies: Dependencies) -> None:
     async def cart() -> int:
         return 200 if await dependencies.call("a") else status

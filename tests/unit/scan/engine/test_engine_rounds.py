@@ -29,6 +29,7 @@ from tests.support.scanned_services import BreakableService, Dependencies, Endpo
 from tests.support.simulated_shop.scans import SimulatedShop
 
 
+@pytest.mark.simulation
 async def test_the_first_round_reaches_each_writing_step_each_pair_and_the_dependency(shop: SimulatedShop) -> None:
     await shop.repair()
     trials: list[Trial] = []
@@ -101,6 +102,7 @@ def is_outage(entry: object) -> bool:
     return isinstance(entry, Trial) and entry.impact is Impact.OUTAGE
 
 
+@pytest.mark.simulation
 async def test_a_request_is_tried_before_the_next_is_learned_and_outages_wait_for_the_last(
     dependencies: Dependencies,
 ) -> None:
@@ -203,6 +205,7 @@ async def test_a_request_that_a_later_flow_breaks_without_any_fault_is_no_findin
     assert obstacles(result)
 
 
+@pytest.mark.simulation
 async def test_the_restart_before_a_later_flow_does_not_hide_a_late_exit(dependencies: Dependencies) -> None:
     loop = asyncio.get_running_loop()
 
@@ -277,6 +280,7 @@ async def test_a_scan_that_ends_while_a_request_keeps_failing_does_not_pass(depe
     assert untested_outage.subject == "POST /orders:a:long_outage"
 
 
+@pytest.mark.simulation
 async def test_damage_that_a_race_does_to_a_later_flow_is_not_hidden_by_the_restart(dependencies: Dependencies) -> None:
     class ServiceThatRaceBreaks(BreakableService):
         order_count = 0

@@ -63,6 +63,7 @@ def verdict_of(results: Sequence[ScanResult]) -> Verdict:
     return merge_reports([with_result(build_scan_report(result), result) for result in results]).verdict
 
 
+@pytest.mark.simulation
 async def test_shards_find_what_the_whole_scan_finds_and_share_no_trial(dependencies: Dependencies) -> None:
     def endpoint(name: str, dependency: str, error_status: int) -> Endpoint:
         async def handle() -> int:

@@ -95,6 +95,7 @@ async def test_failed_attempts_do_not_hide_that_a_step_remembers_its_request_too
     assert shop.damaged_names("collect")
 
 
+@pytest.mark.simulation
 async def test_a_recovery_does_not_pass_before_the_request_has_worked_again(shop: SimulatedShop) -> None:
     def is_past_first_reads(history: History, run: FlowRun) -> bool:
         return history.trial.call == "SELECT addresses" and history.trial.has_fault("postgresql_error")

@@ -107,6 +107,7 @@ async def test_a_writing_step_that_is_left_out_is_an_untested_commit_point(
     )
 
 
+@pytest.mark.simulation
 async def test_a_scan_that_runs_out_of_time_in_the_first_phase_never_passes(shop: SimulatedShop) -> None:
     await shop.repair()
     checks = ["race_condition", "unsafe_retry"]

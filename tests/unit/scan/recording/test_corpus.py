@@ -100,14 +100,9 @@ def guesses(scan: JudgedScan, rename: Callable[[str], str] = str) -> dict[tuple[
     return results
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize(
-    "last_words",
-    [
-        pytest.param("items", marks=pytest.mark.simulation),
-        "logs versions changes",
-        pytest.param("versions changes logs", marks=pytest.mark.simulation),
-        pytest.param("changes logs versions", marks=pytest.mark.simulation),
-    ],
+    "last_words", ["items", "logs versions changes", "versions changes logs", "changes logs versions"]
 )
 def test_renaming_the_tables_changes_no_finding_about_data(recording: Recording, last_words: str) -> None:
     """The tables take turns with the words, which are neutral, or suggest each role that the classifier guesses."""

@@ -176,7 +176,7 @@ def assert_each_site_is_counted_once(result: ScanResult, report: ScanReport) -> 
     assert count_before(f" {kinds} not tested", gaps) == untested
 
 
-@pytest.mark.release
+@pytest.mark.simulation
 @pytest.mark.parametrize("name", corpus.names())
 def test_the_ending_fits_for_the_findings_and_for_each_gap_of_a_recording(name: str) -> None:
     scan = judge_recording(corpus.read(name), with_plans=False)

@@ -148,6 +148,7 @@ USES_OF_COMMENT = {
 }
 
 
+@pytest.mark.simulation
 async def test_a_step_needs_the_responses_from_which_it_takes_an_id(tickets: Tickets) -> None:
     tickets.comment_ids = itertools.count(2)  # That is also the ID of the second ticket.
     name = "send('POST /names', body=str(__import__('time').time_ns()))"
@@ -155,6 +156,7 @@ async def test_a_step_needs_the_responses_from_which_it_takes_an_id(tickets: Tic
         assert needed_positions(steps) == [set(), {0}, {0}, set(), *[{1}] * len(USES_OF_COMMENT), {0}]
 
 
+@pytest.mark.simulation
 async def test_a_kept_back_request_is_sent_later_and_its_recorded_response_sets_no_cookie(tickets: Tickets) -> None:
     async with tickets.steps(COMMENT, CLOSE) as (_, comment, close, _):
         assert close.needed_steps == {"POST /tickets"}  # Although the comments have had the same IDs.
@@ -190,6 +192,7 @@ async def test_no_stale_value_follows_a_pair_but_the_clean_up_does(tickets: Tick
         assert [request.partition("?")[0] for request in tickets.requests] == swapped_run(4)
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize("first_comment", [0, 2])
 async def test_a_stale_id_is_recognized_although_earlier_runs_have_used_that_number(
     tickets: Tickets, first_comment: int
@@ -201,12 +204,14 @@ async def test_a_stale_id_is_recognized_although_earlier_runs_have_used_that_num
         assert tickets.requests == swapped_run(4)
 
 
+@pytest.mark.simulation
 async def test_a_recorded_redirect_is_followed_without_the_service(tickets: Tickets) -> None:
     async with tickets.steps("send(f'POST /tickets/{ticket}/comments?redirect')", CLOSE) as (_, comment, _, close, _):
         assert await send_pair(comment, close)
         assert [request.partition("?")[0] for request in tickets.requests] == swapped_run(4)
 
 
+@pytest.mark.simulation
 async def test_a_step_between_the_two_is_sent_and_waits_for_a_rate_limit(tickets: Tickets) -> None:
     async with tickets.steps(COMMENT, "send('GET /help')", CLOSE) as (_, comment, _, close, _):
         tickets.failures["help"] = [429]
@@ -217,6 +222,7 @@ async def test_a_step_between_the_two_is_sent_and_waits_for_a_rate_limit(tickets
 # ---- Two users
 
 
+@pytest.mark.simulation
 async def test_two_runs_meet_at_one_step_and_both_end(tickets: Tickets) -> None:
     async with tickets.steps(CLOSE, clean_runs=0) as (_, close, _):
         for first in (3, 5):
@@ -227,6 +233,7 @@ async def test_two_runs_meet_at_one_step_and_both_end(tickets: Tickets) -> None:
             assert not tickets.open_ids
 
 
+@pytest.mark.simulation
 async def test_the_first_run_ends_if_the_second_one_breaks(tickets: Tickets) -> None:
     async with tickets.steps(CLOSE, clean_runs=0) as (_, close, _):
         tickets.failures["tickets"] = [0, 409]
@@ -250,6 +257,7 @@ async def test_the_runs_of_a_pair_clean_up_after_a_cancellation(tickets: Tickets
         assert (tickets.open_ids, tickets.flows.has_unfinished_run) == (set(), False)
 
 
+@pytest.mark.simulation
 async def test_two_runs_that_do_not_end_in_time_are_noted_and_stopped(
     tickets: Tickets, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -81,6 +81,7 @@ async def steps(jobs: Jobs) -> AsyncIterator[list[StepRequest]]:
         yield discovered
 
 
+@pytest.mark.simulation
 async def test_a_poll_for_lost_work_is_refused_and_the_flow_cleans_up(jobs: Jobs, steps: list[StepRequest]) -> None:
     create = steps[0]
     create.run.is_work_lost = lambda: jobs.poll_count >= 4

@@ -127,6 +127,7 @@ async def test_a_flow_whose_only_step_is_slow_is_told_to_raise_the_timeout(notes
     assert flows.slow_requests == ["POST /note"]
 
 
+@pytest.mark.simulation
 async def test_a_run_that_does_not_end_in_time_is_noted(notes: Notes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_module, "_FINISH_SECONDS", 0.05)
     async with notes.flows() as flows:

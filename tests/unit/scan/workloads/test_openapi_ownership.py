@@ -19,6 +19,7 @@ from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords
 from raftchaos.scan.workloads.flows.runner import FlowRunner, StepRequest, ignore_response
 from raftchaos.scan.workloads.flows.sequence import SequenceFlow
 from tests.support.services.documented_api import NUMBER, TEXT, Call, DocumentedApi, Generation, Json, Table, body_of
+from tests.support.sweeps import sweep
 
 TIMEOUT_SECONDS = 30
 CURRENCY = {"type": "string", "pattern": "^[A-Z]{3}$", "example": "USD"}
@@ -197,7 +198,7 @@ async def test_a_parent_that_the_user_names_gets_new_records(api: DocumentedApi)
 # ---- The values of fields
 
 
-@pytest.mark.parametrize("name", ["invoice", "bill", "parent", "invoice_id"])
+@pytest.mark.parametrize("name", sweep(["invoice", "bill", "parent", "invoice_id"], quick=["bill", "invoice_id"]))
 @pytest.mark.parametrize("schema", [NUMBER, {"type": "number"}, {"type": "integer", "example": 2}, {}])
 async def test_a_number_that_may_be_a_foreign_key_names_no_existing_record(
     api: DocumentedApi, name: str, schema: Json
