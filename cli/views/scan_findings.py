@@ -133,7 +133,13 @@ def _describe_change(finding: ReportedFinding, earlier: ReportedFinding) -> str 
     """Return why a finding has other evidence than when it was printed, or None if that has stayed the same."""
     if earlier.severity is not finding.severity:
         return f"was {earlier.severity}"
-    return None if earlier.replay == finding.replay else "now shown with a later trial"
+    if earlier.replay != finding.replay:
+        return "now shown with a later trial"
+    earlier_location = earlier.details.location
+    location = finding.details.location
+    if earlier_location and location and earlier_location[0] != location[0]:
+        return "with a corrected source line"
+    return None
 
 
 def _new_sentences(text: str, earlier_text: str) -> str:

@@ -124,6 +124,16 @@ def test_a_finding_is_printed_at_once_and_the_end_adds_only_what_is_new(capsys: 
         assert end.count(part) == 1
 
 
+def test_the_end_says_that_it_corrects_a_source_line() -> None:
+    caller = SourceLine("shop.py", 7)
+    in_helper = replace(TIMEOUT, details=FindingDetails(location=(SourceLine("db.py", 60), caller)))
+    in_caller = replace(TIMEOUT, details=FindingDetails(location=(caller,)))
+    view = FindingsView()
+    ScanDisplay(view).update(progress.FindingConfirmed(in_helper, 1))
+    assert "corrected" not in ending(replace(RESULT, findings=(in_helper,)), view)
+    assert "(medium, with a corrected source line)" in ending(replace(RESULT, findings=(in_caller,)), view)
+
+
 def test_the_end_does_not_repeat_a_text_whose_last_sentence_has_changed() -> None:
     sites = (*TIMEOUT.sites, Site("GET /a", "redis"), Site("GET /b", "redis"))
     view = FindingsView()
