@@ -82,6 +82,7 @@ async def metrics(analyst: AnalystProcess) -> list[str]:
     return names
 
 
+@pytest.mark.simulation
 async def test_delivered_readings_are_analyzed_until_their_objective_is_removed(analyst: AnalystProcess) -> None:
     now = int(SystemClock().wall() // 300 * 300)
     message = readings("disks", {"a": line(50), "b": line(60)}, -7200, 0, 300, now=now, completes_history=True)

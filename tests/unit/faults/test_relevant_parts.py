@@ -6,6 +6,8 @@ import random
 from collections.abc import Sequence
 from ipaddress import ip_address
 
+import pytest
+
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.network.sock_diag import Endpoint
@@ -76,6 +78,7 @@ def outcome(inventories: Sequence[NodeInventory], former: frozenset[Endpoint], p
     return vacated, destinations.unreachable_dependency(name, inventories, OtherNodes()).message
 
 
+@pytest.mark.simulation
 def test_the_parts_give_the_same_outcome_as_the_whole() -> None:
     for seed in range(1500):
         rng = random.Random(seed)

@@ -26,6 +26,7 @@ def test_only_the_named_hosts_are_overridden() -> None:
     ]
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize("before", ["JKS", "PKCS12"])
 def test_java_reads_its_store_with_and_without_the_usual_password(tmp_path: Path, before: str) -> None:
     require_programs("keytool")

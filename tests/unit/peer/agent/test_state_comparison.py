@@ -263,6 +263,7 @@ async def busy_cluster(root: Path) -> AsyncIterator[BusyCluster]:
             await cluster.close()
 
 
+@pytest.mark.simulation
 async def test_a_busy_cluster_finds_only_the_peer_that_differs_despite_snapshots_and_a_restart(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
