@@ -88,9 +88,9 @@ _GAPS: Final = {
     Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
     Gap.ENOUGH_LOAD: "other calls have used up the time for repeated failures. If you scan many requests, try fewer",
     Gap.ENOUGH_HOLDS: "other calls have used up the time for holding each one. Raise `--max-duration`",
-    Gap.ONE_AT_A_TIME: "the service handled one such request at a time, so two could not race. If production has "
-    "several processes, start it that way. If it is one process by design, or locks the session as PHP does, accept "
-    "this with --update-accepted",
+    Gap.ONE_AT_A_TIME: "the service handled one such request at a time, so two could not race. Use several "
+    "processes, as in production, or scan again. If it is one process by design, or locks the session as PHP does, "
+    "accept this with --update-accepted",
     Gap.NEEDS_EARLIER_STEP: "the flow broke while this step was kept back for a race with the next writing step",
     Gap.ONE_RUN_AT_A_TIME: "two runs of the flow disturb each other. Let each use its own account, data and "
     "temporary files",

@@ -149,8 +149,9 @@ def _describe_obstacles(obstacles: Sequence[Reason], result: ScanResult) -> str:
         return _describe_refusals(result.refusals)
     if (note := _decisive_note(first, result)) is not None:
         name = _shorten(note.site.request or note.site.dependency or "the service")
-        cause, _ = _split(explain(note.reason, note.explanation, note.site.request, result))
-        return f"there are only notes, as for {name}: {cause}"
+        return f"there are only notes, as for {name}: {_cause_of_case(note, result)}"
+    if first.code == Gap.UNDECIDED_REPLAY and result.not_tested:
+        return f"the replay could not decide: {_cause_of_case(result.not_tested[0], result)}"
     cause = _cause_of(first, result)
     if not first.subject:
         return cause
@@ -174,6 +175,12 @@ def _decisive_note(obstacle: Reason, result: ScanResult) -> Case | None:
     if obstacle.code != Gap.NOTHING_DECIDED:
         return None
     return next((case for case in result.not_tested if case.gap_kind is GapKind.NOTE), None)
+
+
+def _cause_of_case(case: Case, result: ScanResult) -> str:
+    """Return a clause that says why a case was not tested."""
+    cause, _ = _split(explain(case.reason, case.explanation, case.site.request, result))
+    return cause
 
 
 def _name_of(reason: Reason) -> str:

@@ -247,6 +247,14 @@ def test_a_scan_with_nothing_but_notes_names_one_and_can_be_accepted() -> None:
     assert build_scan_report(result, accepts_all=True).verdict is Verdict.PASSED
 
 
+def test_an_undecided_replay_says_what_it_could_not_test() -> None:
+    case = Case("race_condition", TESTED_CALL.site, CaseStatus.NOT_TESTED, reason=Gap.ONE_AT_A_TIME)
+    result = replace(SOUND, cases=(case,), is_replay=True, stopped_by=Gap.UNDECIDED_REPLAY)
+    assert "could not decide: the service handled one such request at a time" in str(
+        build_scan_report(result).ending.reason
+    )
+
+
 @pytest.mark.parametrize("gap", [Gap.OPERATION_FAILS, Gap.FAILS_WHEN_REPEATED])
 def test_the_message_of_a_service_is_not_taken_for_advice(gap: Gap) -> None:
     outcome = replace(FORBIDDEN, detail="No access. Delete your account")
