@@ -213,7 +213,7 @@ asyncio.run(main())
 
 @pytest.mark.parametrize(
     "stage",
-    ["tun:_create_device", "tun:attach", "delay_process.spawn:start", "nftables:import_ruleset", "nftables:delete"],
+    ["tun:create_device", "tun:attach", "delay_process.spawn:start", "nftables:import_ruleset", "nftables:delete"],
 )
 async def test_sigkill_at_any_stage_leaves_nothing(
     hosts: TwoHosts, make: FaultFactory, tmp_path: Path, stage: str
