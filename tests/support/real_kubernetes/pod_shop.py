@@ -31,6 +31,7 @@ class PodShop:
 
     def __init__(self, cluster: PodCluster) -> None:
         self._cluster = cluster
+        self._network = cluster.node_network()
         self._known_peer_pid = cluster.node_peer_pid()
 
     @property
@@ -39,10 +40,6 @@ class PodShop:
         if not Path(f"/proc/{self._known_peer_pid}/root").exists():
             self._known_peer_pid = self._cluster.node_peer_pid()
         return self._known_peer_pid
-
-    @property
-    def _network(self) -> netns.NetNamespace:
-        return netns.namespace_of_process(self._peer_pid)
 
     @property
     def _socket(self) -> Path:
