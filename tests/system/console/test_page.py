@@ -405,7 +405,7 @@ async def test_the_page_claims_no_more_than_is_known(
     await browser.sees(f"none is active at {first.name}")
     await browser.click("Halt all")
     await browser.sees("others may not know of it yet")
-    await browser.sees(f"{second.name}: no response, so faults may still be active")
+    await browser.sees(f"{second.name}, {third.name}: no response, so faults may still be active")
     assert not await browser.value("document.body.innerText.includes('Everything is halted.')")
     first.kill()
     await browser.sees("The state of the cluster is unknown")
