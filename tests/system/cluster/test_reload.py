@@ -305,9 +305,10 @@ def test_closing_its_terminal_stops_a_peer_gracefully_unless_it_has_nohup(
 ) -> None:
     cluster.peers[NAME] = peer = PeerProcess(NAME, cluster.root, shop.proxies(NAME))
     terminal, peer_side = os.openpty()
+    wrapper = ["nohup"] if has_nohup else ["env", "--default-signal=HUP"]  # The tests themselves may run under nohup.
     with peer.log.open("ab") as log:
         peer.process = subprocess.Popen(
-            ["setsid", "--ctty", *(["nohup"] if has_nohup else []), *peer.command()],
+            ["setsid", "--ctty", *wrapper, *peer.command()],
             stdin=peer_side,
             stdout=peer_side if not has_nohup else log,
             stderr=peer_side if not has_nohup else log,
