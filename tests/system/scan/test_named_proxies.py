@@ -173,10 +173,10 @@ DEMO_SCAN = """
 import asyncio
 from raftchaos.cli.demo.orders_scan import scan_orders
 
-assert asyncio.run(scan_orders("127.0.0.1:1", print)) is None
+print(asyncio.run(scan_orders("127.0.0.1:1")))
 """
 
 
 @pytest.mark.usefixtures("without_linux")
 def test_without_linux_the_demo_leaves_out_its_scan(project: Project) -> None:
-    assert "the scan is left out" in project.type(shlex.join([sys.executable, "-c", DEMO_SCAN]))
+    assert "ScanLeftOut(" in project.type(shlex.join([sys.executable, "-c", DEMO_SCAN]))
