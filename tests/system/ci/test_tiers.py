@@ -58,7 +58,7 @@ def run(command: list[str], timeout_seconds: float = 300) -> subprocess.Complete
 
 def pytest_arguments_of(suite: Suite) -> list[list[str]]:
     """Return the arguments of each pytest command that a suite would run."""
-    commands = suite.command.removesuffix(" &")
+    commands = suite.command.removesuffix(" &").removesuffix(" ;")
     if commands.startswith("make ") and "pytest" not in commands:
         dry_run = run([*shlex.split(commands), "--dry-run"])
         assert dry_run.returncode == 0, dry_run.stderr
@@ -147,16 +147,16 @@ def test_make_help_lists_all_of_the_few_targets() -> None:
 @pytest.mark.parametrize(
     ("arguments", "exit_code", "summary"),
     [
-        ([], 0, "passed waits, passed signals"),
-        (["full"], 1, "passed waits, passed signals, FAILED background, passed other"),
-        (["release"], 1, "passed waits, passed signals, FAILED background, passed other, FAILED last"),
+        ([], 0, "passed waits, passed between, passed signals"),
+        (["full"], 1, "passed waits, passed between, passed signals, FAILED background, passed other"),
+        (["release"], 1, "passed waits, passed between, passed signals, FAILED background, passed other, FAILED last"),
         (["soak"], 0, "passed long"),
         (["background"], 1, "FAILED background"),
         (["last", "other"], 1, "passed other, FAILED last"),
         (["gate", "unknown"], 2, ""),
-        (["scan", "release"], 1, "passed waits, passed signals, FAILED background"),
-        (["cluster", "full"], 0, "passed waits, passed signals, passed other"),
-        (["cluster"], 0, "passed waits, passed signals"),
+        (["scan", "release"], 1, "passed waits, passed between, passed signals, FAILED background"),
+        (["cluster", "full"], 0, "passed waits, passed between, passed signals, passed other"),
+        (["cluster"], 0, "passed waits, passed between, passed signals"),
         (["cluster", "background"], 2, ""),
         (["scan", "soak"], 0, "passed long"),
     ],
@@ -169,6 +169,7 @@ def test_a_run_reports_all_of_its_suites(tmp_path: Path, arguments: list[str], e
     (scripts / "install-packages").touch()
     (scripts / "suites").write_text(
         "gate     both     waits       timeout 60 sh -c 'until [ -e signal ]; do sleep 0.1; done' &\n"
+        "gate     both     between     true ;\n"
         "gate     both     signals     touch signal\n"
         "full     scan     background  exit 3 &\n"
         "full     cluster  other       true\n"
