@@ -14,7 +14,8 @@ from typing import Any
 
 from raftchaos.analytics.results.recorded_metrics import FORECAST_METRICS
 from raftchaos.common.subprocesses.ports import free_port
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, wait_until
+from raftchaos.experiments.results.dependency_matrix import CellPosition, FaultKind
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 from tests.support.services.real_servers import redis
 
 LATENCY_MS = 300
@@ -71,6 +72,7 @@ def play(cluster: Cluster, shop: Shop, start: float) -> ScenarioRecord:
     _run(cluster, record, "stubborn", "leaderAssigned", [_step("custom", 3, plugin="stubborn")])
     twice = [_step("http_error", 5, statusCode=503), _step("latency", 3, latencyMs=LATENCY_MS)]
     _run(cluster, record, "twice", "peerToPeer", twice)
+    _fail_a_cell(cluster, shop, record)
     _kill_the_leader(cluster, shop, record)
     record.end = time.time()
     return record
@@ -116,6 +118,23 @@ def _run(
     document["metadata"]["name"] = name
     record.tasks[name] = cluster.submit(document)
     cluster.wait_task(record.tasks[name], 60)
+
+
+def _fail_a_cell(cluster: Cluster, shop: Shop, record: ScenarioRecord) -> None:
+    """Run an experiment of the table of dependencies. It fails, because its probe gets the injected errors."""
+    url = f"http://127.0.0.1:{shop.ports['node-1']}/node-1"
+    probe = {
+        "name": "the shop answers",
+        "type": "http",
+        "parameters": {"url": url},
+        "during": ["before", "chaos", "after"],
+        "timeoutSeconds": 10,
+    }
+    document = orchestration("parallel", [outage("errors", 30)], {"names": ["node-1"]}, steadyState=[probe])
+    annotations = CellPosition("shop", "web", FaultKind.ERRORS).to_annotations()
+    document["metadata"] = {"name": "cell", "annotations": annotations}
+    record.tasks["cell"] = cluster.submit(document)
+    cluster.wait_task(record.tasks["cell"], 60)
 
 
 def _kill_the_leader(cluster: Cluster, shop: Shop, record: ScenarioRecord) -> None:

@@ -133,5 +133,5 @@ def test_the_rules_record_and_only_real_problems_alert(scraped: ScrapedScenario)
         rule["record"] for rule in prometheus_rules() if "record" in rule
     }
     fired = names('ALERTS{alertstate="firing"}', "alertname")
-    assert fired >= {"RaftchaosRevertFailed", "RaftchaosObjectiveLimit"}
+    assert fired >= {"RaftchaosRevertFailed", "RaftchaosObjectiveLimit", "RaftchaosCellBeganToFail"}
     assert not fired & {"RaftchaosNoLeader", "RaftchaosFaultPastItsLease", "RaftchaosNotScraped"}
