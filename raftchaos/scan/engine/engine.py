@@ -186,7 +186,7 @@ class Engine:
         dependencies = workload.evidence.dependencies()
         findings = loop.findings()
         suspicions = suspicions_of(conclusions, dependencies, context.errors, unfinished)
-        disturbed_dependencies = loop.screening.disturbed_dependencies
+        dependencies_with_faults = loop.screening.dependencies_with_faults
         if context.errors.failed_checks:
             stopped_by = main_ending(stopped_by, Gap.CHECK_FAILED)
         return ScanResult(
@@ -197,8 +197,8 @@ class Engine:
             suspicions=suspicions,
             sites=coverage.sites(workload.planner, is_verified=is_verified),
             decided_trials=coverage.decided_trials(),
-            disturbed_dependencies=tuple(sorted(disturbed_dependencies)),
-            undisturbed_dependencies=tuple(sorted(_dependencies_in_use(cases) - disturbed_dependencies)),
+            dependencies_with_faults=tuple(sorted(dependencies_with_faults)),
+            dependencies_without_faults=tuple(sorted(_dependencies_in_use(cases) - dependencies_with_faults)),
             trials=len(loop.screening.attempts),
             duration_seconds=duration_seconds,
             missing_seconds=loop.progress.missing_seconds(),

@@ -55,7 +55,7 @@ class Screening:
         self._on_finding = on_finding
         self.attempts: Counter[bytes] = Counter()
         """How often each trial has run, without its controls and its repetitions."""
-        self.disturbed_dependencies: set[str] = set()
+        self.dependencies_with_faults: set[str] = set()
         self._passes_before_recovery: dict[bytes, list[Judged]] = {}
         """The passes of the recovery checks, by trial key. Each is logged once the trial's request has worked again."""
 
@@ -74,7 +74,7 @@ class Screening:
         if not run.is_reused:
             self.attempts[trial.key] += 1
         if history.took_effect:
-            self.disturbed_dependencies.add(trial.site.dependency)
+            self.dependencies_with_faults.add(trial.site.dependency)
         self._passes_before_recovery.pop(trial.key, None)
         may_run_again = not history.took_effect
         has_damaged_data = False

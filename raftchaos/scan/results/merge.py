@@ -43,8 +43,8 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
     missing_shards = sorted(set(range(1, shards[0].total + 1)) - {shard.number for shard in shards})
     disagreement = Gap.SHARDS_DIFFER if any(shard.groups != shards[0].groups for shard in shards) else None
     findings = join_same_cause(_merge_findings(finding for result in results for finding in result.findings))
-    disturbed = {name for result in results for name in result.disturbed_dependencies}
-    undisturbed = {name for result in results for name in result.undisturbed_dependencies} - disturbed
+    with_faults = {name for result in results for name in result.dependencies_with_faults}
+    without_faults = {name for result in results for name in result.dependencies_without_faults} - with_faults
     return ScanResult(
         dependencies=_distinct((result.dependencies for result in results), lambda dependency: dependency.name),
         requests=_distinct((result.requests for result in results), lambda request: request.name),
@@ -56,8 +56,8 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
         unreached_requests=_distinct((result.unreached_requests for result in results), lambda entry: entry.request),
         decided_trials=_distinct((result.decided_trials for result in results), str),
         skipped_checks=results[0].skipped_checks,
-        disturbed_dependencies=tuple(sorted(disturbed)),
-        undisturbed_dependencies=tuple(sorted(undisturbed)),
+        dependencies_with_faults=tuple(sorted(with_faults)),
+        dependencies_without_faults=tuple(sorted(without_faults)),
         untouched_destinations=_distinct(
             (result.untouched_destinations for result in results), lambda entry: (entry.address, entry.reason)
         ),

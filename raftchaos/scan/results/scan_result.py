@@ -434,9 +434,9 @@ class ScanResult(Record, frozen=True):
     is_replay: bool = False
     has_replayed_finding: bool = False
     """Whether the finding that a replay has asked for is among `findings`."""
-    disturbed_dependencies: Texts = ()
+    dependencies_with_faults: Texts = ()
     """The dependencies at which a fault took effect."""
-    undisturbed_dependencies: Texts = ()
+    dependencies_without_faults: Texts = ()
     """The dependencies in use at which no fault took effect."""
     untouched_destinations: tuple[UntouchedDestination, ...] = ()
     left_out_services: tuple[LeftOutService, ...] = ()
@@ -490,8 +490,8 @@ class ScanResult(Record, frozen=True):
         """The names or addresses of the dependencies that were due for faults, but got none or refused one."""
         without_proxy = [entry.address for entry in self.untouched_destinations if entry.reason in CAPTURE_FAILURES]
         refused = [case.site.dependency for case in self.cases if case.reason == Gap.FAULT_REFUSED]
-        undisturbed = self.undisturbed_dependencies if self.shard is None else ()  # Another shard may reach them.
-        return tuple(dict.fromkeys([*without_proxy, *refused, *undisturbed]))
+        without_faults = self.dependencies_without_faults if self.shard is None else ()  # Another shard may reach them.
+        return tuple(dict.fromkeys([*without_proxy, *refused, *without_faults]))
 
     @property
     def sites_in_coverage(self) -> list[CountedSite]:

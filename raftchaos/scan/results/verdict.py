@@ -256,7 +256,7 @@ def _incomplete_parts(result: ScanResult) -> Iterator[Reason]:
     for number in result.missing_shards:
         yield _untested(Gap.SHARD_MISSING, f"shard {number}", Requirement.COMPLETE_SCAN)
     for dependency in result.missed_dependencies:
-        is_late = ending in _NEVER_ACCEPTED and dependency in result.undisturbed_dependencies
+        is_late = ending in _NEVER_ACCEPTED and dependency in result.dependencies_without_faults
         yield _untested(ending if ending and is_late else Gap.NO_FAULT, dependency, Requirement.EVERY_DEPENDENCY)
 
 

@@ -172,7 +172,7 @@ def _describe_unseen_writes(result: ScanResult) -> str:
 
 
 def _describe_missed_dependencies(result: ScanResult) -> str:
-    unreached = [name for name in result.missed_dependencies if name in result.undisturbed_dependencies]
+    unreached = [name for name in result.missed_dependencies if name in result.dependencies_without_faults]
     failed = [name for name in result.missed_dependencies if name not in unreached]
     return paragraph(
         f"No fault has affected a call to {format_names(unreached)}." if unreached else "",

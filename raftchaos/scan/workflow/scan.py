@@ -393,7 +393,7 @@ class Scan:
         self.result = replace(
             result,
             duration_seconds=self._preparation_seconds + result.duration_seconds,
-            undisturbed_dependencies=(*result.undisturbed_dependencies, *self._unused_proxies(result)),
+            dependencies_without_faults=(*result.dependencies_without_faults, *self._unused_proxies(result)),
             untouched_destinations=environment.untouched_destinations(),
             sqlite_files=environment.untested_sqlite_files(),
             may_lack_sqlite_files=environment.sqlite.has_failed,

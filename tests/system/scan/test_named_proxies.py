@@ -59,7 +59,7 @@ def test_an_unused_proxy_prevents_a_pass(project: Project) -> None:
 
     report = project.scan(*options, proxy_option("cache", free_port(), free_port()), code=4)
 
-    assert report["result"]["undisturbedDependencies"] == ["cache"]
+    assert report["result"]["dependenciesWithoutFaults"] == ["cache"]
 
 
 def test_a_dependency_that_is_down_is_named(project: Project) -> None:
@@ -76,7 +76,7 @@ def test_a_service_that_bypasses_its_only_proxy_does_not_pass(project: Project) 
     project.start_service(project.dependency_port)
     proxy = proxy_option("users", free_port(), project.dependency_port)
     output = project.scan(proxy, "--min-coverage=0", f"--url={project.origin}/profile", code=4)
-    assert output["result"]["undisturbedDependencies"] == ["users"]
+    assert output["result"]["dependenciesWithoutFaults"] == ["users"]
 
 
 def test_a_running_service_without_a_proxy_is_told_to_add_one(project: Project) -> None:

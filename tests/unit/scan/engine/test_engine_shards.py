@@ -160,7 +160,9 @@ def test_only_the_shards_of_a_start_and_of_the_stop_need_the_whole_matrix(total:
             id="one could not confirm a weakness",
         ),
         pytest.param([passing(2, groups=(CaseGroup(Subject.FAILOVER),))], Verdict.INCONCLUSIVE, id="they disagree"),
-        pytest.param([replace(passing(2), undisturbed_dependencies=("b",))], Verdict.INCONCLUSIVE, id="none reached b"),
+        pytest.param(
+            [replace(passing(2), dependencies_without_faults=("b",))], Verdict.INCONCLUSIVE, id="none reached b"
+        ),
     ],
 )
 def test_a_merged_scan_passes_only_if_it_is_complete(others: list[ScanResult], verdict: Verdict) -> None:
@@ -173,7 +175,10 @@ def test_shards_that_skip_different_checks_are_refused() -> None:
 
 
 def test_a_fault_of_any_shard_counts_for_its_dependency() -> None:
-    results = [replace(passing(1), disturbed_dependencies=("b",)), replace(passing(2), undisturbed_dependencies=("b",))]
+    results = [
+        replace(passing(1), dependencies_with_faults=("b",)),
+        replace(passing(2), dependencies_without_faults=("b",)),
+    ]
     assert verdict_of(results) is Verdict.PASSED
 
 

@@ -112,7 +112,7 @@ results = st.builds(
     skipped_checks=few(names),
     selected_trials=few(names),
     is_replay=st.booleans(),
-    undisturbed_dependencies=few(names),
+    dependencies_without_faults=few(names),
     untouched_destinations=few(st.builds(UntouchedDestination, names, st.just("remote"))),
     refusals=few(st.builds(Refusal, request=names, outcome=st.just(FORBIDDEN), message=names)),
     has_unfinished_flow=st.booleans(),

@@ -404,7 +404,7 @@ def test_a_request_with_unknown_calls_counts_only_if_the_checks_need_calls() -> 
     [
         (SiteKind.CALL, {}, Verdict.PASSED),
         (SiteKind.CALL, {"is_replay": True}, Verdict.INCONCLUSIVE),
-        (SiteKind.CALL, {"undisturbed_dependencies": ("redis",)}, Verdict.INCONCLUSIVE),
+        (SiteKind.CALL, {"dependencies_without_faults": ("redis",)}, Verdict.INCONCLUSIVE),
         (SiteKind.COMMIT_POINT, {}, Verdict.INCONCLUSIVE),
         (SiteKind.EVENT, {}, Verdict.INCONCLUSIVE),
     ],
@@ -423,7 +423,7 @@ def test_the_summary_says_why_nothing_was_tested(stopped_by: Gap | None, text: s
 
 def test_a_dependency_without_a_trial_is_not_said_to_have_refused_faults() -> None:
     refused = Case("timeout", Site(dependency="mysql"), CaseStatus.NOT_TESTED, reason=Gap.FAULT_REFUSED)
-    notes = build_scan_report(ScanResult(cases=(refused,), undisturbed_dependencies=("redis",))).notes
+    notes = build_scan_report(ScanResult(cases=(refused,), dependencies_without_faults=("redis",))).notes
     assert "No fault has affected a call to redis. Faults could not be injected into mysql." in notes
 
 
