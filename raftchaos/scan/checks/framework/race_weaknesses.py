@@ -233,15 +233,18 @@ def _rank_for_pair(
     """Return a key that puts the most telling anomaly first.
 
     A table that was read is near the cause. One that many steps write, as with comments, only accompanies their work.
+    That counts first, because timing decides whether a read is attributed to a request if a worker makes it too.
     """
     quantity = anomaly.quantity
+    is_count = anomaly.aspect is Aspect.COUNT
     writer_count = 0
-    if anomaly.aspect is Aspect.COUNT:
+    if is_count:
         for profile in knowledge.working_profiles:
             writer_count += any(table_of(write.example) == quantity.name for write in profile.effect)
     return (
         severity_rank(_severity_in_pair(anomaly, comparison)),
         quantity.is_outside,
+        is_count and quantity.name in knowledge.classifier.shared_tables,
         quantity.name not in read_tables,
         list(Aspect).index(anomaly.aspect),
         writer_count,
