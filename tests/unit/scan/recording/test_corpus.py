@@ -20,7 +20,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import TableGuess
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import Trial
+from raftchaos.scan.model.trials import Pair, Trial
 from raftchaos.scan.planning import pairs, repetitions
 from raftchaos.scan.recording.entries import Entry
 from tests.support.scan_recordings import corpus
@@ -31,6 +31,17 @@ from tests.support.scan_recordings.screening import publishable
 
 MAX_CORPUS_BYTES = 10_000_000
 MIN_APPLICATIONS = 8
+GITEA_ISSUE = "/api/v1/repos/alice/notes/issues/*"
+MISSED_BY_FIRST_ROUND = {
+    "repetitions/gitea": {
+        # These count the issues of a label inside their UPDATE, which goes wrong only if the COMMIT is held.
+        Pair(f"POST {GITEA_ISSUE}/labels", f"POST {GITEA_ISSUE}/labels"),
+        Pair(f"PATCH {GITEA_ISSUE}", f"PATCH {GITEA_ISSUE}"),
+        # The first round has shown this one, but in a trial that is not published.
+        Pair(f"POST {GITEA_ISSUE}/stopwatch/stop", f"PATCH {GITEA_ISSUE}"),
+    }
+}
+"""For a recording, the requests and pairs whose weaknesses only show in its later trials."""
 LOCAL_PATH = re.compile(rb"/(home|root|tmp|usr|var|work|Users)/")
 
 
@@ -69,10 +80,11 @@ def test_the_first_round_shows_a_weakness_of_each_request_whose_races_or_retries
     checks = ("race_condition", "race_condition.pair", "unsafe_retry")
     weak_trials = [weakness.trial for weakness in recording.scan.weaknesses() if weakness.check.name in checks]
 
-    def subjects(trials: list[Trial]) -> set[object]:
+    def subjects(trials: list[Trial]) -> set[tuple[object, object]]:
         return {(trial.only_for, trial.pair or trial.request) for trial in trials}
 
-    assert subjects([trial for trial in weak_trials if trial.key in first_keys]) == subjects(weak_trials)
+    missed = subjects(weak_trials) - subjects([trial for trial in weak_trials if trial.key in first_keys])
+    assert {subject for _, subject in missed} == MISSED_BY_FIRST_ROUND.get(recording.name, set())
 
 
 def data_tables(scan: JudgedScan) -> set[str]:
