@@ -133,8 +133,13 @@ def test_renaming_the_tables_changes_no_finding_about_data(recording: Recording,
     before = {key: guess for key, guess in guesses(recording.scan, renamer.text).items() if key[0] in trials}
     after = guesses(renamed)
     assert all(data.isdisjoint(guess.tables) for guess in after.values() if guess is not None)
+    # A pair that is named after another table may be named after its damaged data instead, but must keep its weakness.
+    other_tables = set(new_names.values()) - data
+    named_after_others = {(trial, severity) for trial, name, severity in before if name.split(":")[-1] in other_tables}
+    kept = named_after_others & {(trial, severity) for trial, _, severity in after}
+    changed = [key for key in before.keys() ^ after.keys() if (key[0], key[2]) not in kept]
     # Only a weakness that says that it rests on a guess about another table may come or go.
-    assert not [key for key in before.keys() ^ after.keys() if (before | after)[key] is None]
+    assert not [key for key in changed if (before | after)[key] is None]
 
 
 def test_each_check_of_requests_has_a_finding_in_a_sample_and_passes_its_repair() -> None:
