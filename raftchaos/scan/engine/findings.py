@@ -47,9 +47,9 @@ def suspicions_of(
     """
     suspicions = []
     for conclusion in conclusions.values():
-        code = unfinished if conclusion.latest is None else Gap.NOT_REPRODUCED
-        weaknesses = conclusion.unconfirmed.values()
-        suspicions += [_unconfirmed_weakness(occurrence, code, dependencies, errors) for occurrence in weaknesses]
+        for name, occurrence in conclusion.unconfirmed.items():
+            code = unfinished if name in conclusion.awaiting_confirmation else Gap.NOT_REPRODUCED
+            suspicions.append(_unconfirmed_weakness(occurrence, code, dependencies, errors))
         suspicions += [_suspicious_reason(conclusion, reason) for reason in conclusion.suspicions.values()]
     return tuple(dict.fromkeys(suspicions))
 

@@ -224,6 +224,8 @@ class Conclusion:
     confirmed: dict[str, Confirmed] = field(default_factory=dict)
     unconfirmed: dict[str, Seen] = field(default_factory=dict)
     """The weaknesses that are neither confirmed nor cleared. Both are keyed by fingerprint."""
+    awaiting_confirmation: set[str] = field(default_factory=set)
+    """The fingerprints that were seen since the latest judgment. Any other unconfirmed one has failed to reproduce."""
     suspicions: dict[str, NotTested] = field(default_factory=dict)
     """The suspicious reasons that are not cleared, by their codes."""
     has_cleared_weakness: bool = False
@@ -257,10 +259,12 @@ def _apply(entry: Entry, conclusion: Conclusion) -> None:
     match entry:
         case Judged():
             conclusion.latest = entry
+            conclusion.awaiting_confirmation.clear()
         case Suspected():
             conclusion.suspicions.setdefault(entry.reason.code, entry.reason)
         case Seen():
             conclusion.latest = None
+            conclusion.awaiting_confirmation.add(entry.fingerprint)
             earlier = conclusion.unconfirmed.get(entry.fingerprint)
             if earlier is None or entry.rank < earlier.rank:
                 conclusion.unconfirmed[entry.fingerprint] = entry

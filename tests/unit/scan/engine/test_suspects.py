@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from raftchaos.scan.checks import recovery, timeout, wrong_status
-from raftchaos.scan.checks.framework.check import Check, Weakness
+from raftchaos.scan.checks.framework.check import Check, CheckErrors, Weakness
+from raftchaos.scan.engine.findings import suspicions_of
 from raftchaos.scan.engine.suspects import (
     PossibleCause,
     UnconfirmedWeaknesses,
@@ -27,7 +28,7 @@ from raftchaos.scan.engine.trial_log import (
     conclude,
 )
 from raftchaos.scan.history.requests import History, Recovery
-from raftchaos.scan.model.cases import GapKind, NotTested
+from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import faults
@@ -131,3 +132,14 @@ def test_a_trial_that_has_passed_is_undecided_for_as_long_as_it_is_an_open_suspe
     conclusions = conclude(entries, {suspect.trial.key for suspect in open_suspects})
 
     assert {name for (name, _), conclusion in conclusions.items() if conclusion.latest} == {"wrong_status"}
+
+
+def test_a_weakness_stays_flaky_if_its_repetition_shows_another_one() -> None:
+    history = history_of(TRIALS[0])
+    flaky = seen(history, Severity.HIGH, timeout.CHECK)
+    other = replace(flaky, weakness=replace(flaky.weakness, cause="another"))
+    entries = [flaky, Judged(timeout.CHECK, TRIALS[0], Gap.NOT_REPRODUCED), other]
+
+    suspicions = suspicions_of(conclude(entries), (), CheckErrors(), Gap.OUT_OF_TIME)
+
+    assert [suspicion.code for suspicion in suspicions] == [Gap.NOT_REPRODUCED, Gap.OUT_OF_TIME]
