@@ -119,8 +119,7 @@ class ReadingComparison:
         is_updated = any(effect.cells(quantity, WriteOperation.UPDATE) for effect in effects)
         anomaly = self._update_anomaly(quantity) if is_updated else None
         # A number that repeats a key, as the position of the newest event does, has the gaps of that key's sequence.
-        may_be_gap = anomaly and anomaly.aspect is Aspect.AMOUNT and anomaly.kind is not AnomalyKind.LOST_UPDATE
-        if may_be_gap and all(effect.follows_key(quantity) for effect in effects):
+        if anomaly is not None and _is_larger_step(anomaly) and all(effect.follows_key(quantity) for effect in effects):
             anomaly = None
         return anomaly or self._new_value_anomaly(quantity)
 
@@ -328,3 +327,9 @@ def _count_empty(values: Sequence[Cell]) -> int:
 
 def _count_distinct_numbers(values: Sequence[Cell]) -> int:
     return len({value for value in values if value.kind is CellKind.NUMBER})
+
+
+def _is_larger_step(anomaly: Anomaly) -> bool:
+    """Return whether a number has changed by more than with a single copy, which is all that a gap can explain."""
+    is_surplus = anomaly.kind is AnomalyKind.DUPLICATE or bool(anomaly.matched_order)
+    return is_surplus and anomaly.aspect is Aspect.AMOUNT

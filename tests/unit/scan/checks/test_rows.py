@@ -388,6 +388,27 @@ def test_a_number_that_repeats_a_new_key_has_the_gaps_of_its_sequence(newest_id:
     assert isinstance(service.retry([PROCEDURE], [PROCEDURE], fault="lose_reply"), Weakness) == is_weakness
 
 
+@pytest.mark.parametrize(("new_ids", "total", "is_weakness"), [((101, 102), 101, True), ((102,), 102, False)])
+def test_a_total_that_equals_a_new_key_excuses_a_gap_but_no_second_row(
+    new_ids: tuple[int, ...], total: int, is_weakness: bool
+) -> None:
+    """In a new database, the number of entries is also the ID of the newest one."""
+
+    def change(start: int, end: int, entry_ids: tuple[int, ...]) -> RowChanges:
+        entries = [inserted("entries", entry_id=entry_id) for entry_id in entry_ids]
+        return rows(*entries, updated("accounts", total=(start, end)))
+
+    def once(run: int) -> RowChanges:
+        return change(10 * run, 10 * run + 1, (10 * run + 1,))
+
+    def twice(run: int) -> RowChanges:
+        return change(10 * run, 10 * run + 2, (10 * run + 1, 10 * run + 2))
+
+    service = ServiceWithRows([PROCEDURE], [PROCEDURE], once, twice).with_rows(change(100, total, new_ids))
+
+    assert isinstance(service.retry([PROCEDURE], [PROCEDURE], fault="lose_reply"), Weakness) == is_weakness
+
+
 def test_a_table_that_the_background_has_written_is_not_judged_by_its_rows() -> None:
     service = with_trigger().with_rows(rows(inserted("entries"), inserted("entries"), balance(5)))
     history = service.race_history(ENTRY, [ENTRY])
