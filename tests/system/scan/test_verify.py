@@ -1,4 +1,4 @@
-"""Separate commits that belong together: only a note by default, and a finding with `--verify`."""
+"""Separate commits that belong together: without a retry, they are only a note, and a finding with `--verify`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ def test_verify_decides_what_the_scan_can_only_note(tmp_path):
             arguments = TRANSFERS.scan_arguments(tmp_path, ports, repaired=repaired, port=port)
             return run_scan(tmp_path, *options, *arguments, name=name)
 
-        result = scan()
+        assert [finding.check for finding in scan("--check=unsafe_retry").findings] == ["unsafe_retry"]
+        result = scan("--skip-check=unsafe_retry")
         assert not result.findings
         (note,) = build_scan_report(result).matrix.notes
         assert "left behind INSERT entries" in note
