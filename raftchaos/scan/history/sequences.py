@@ -22,7 +22,7 @@ from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 
 from raftchaos.proxy.results.calls import Call, Change, ConditionKind, ValueKind, WriteOperation
-from raftchaos.scan.model.profiles import ColumnKey, RequestProfile
+from raftchaos.scan.model.profiles import ColumnKey, RequestProfile, call_key
 from raftchaos.scan.model.rows import CellKind, RowChanges
 from raftchaos.scan.model.transactions import returns_data
 
@@ -94,7 +94,10 @@ def _kind_in_rows(counter: ColumnKey, changes: RowChanges) -> CounterKind:
 
 
 def id_counters_of(profiles: Sequence[RequestProfile]) -> frozenset[ColumnKey]:
-    """Return the sequences whose number a request stores in a column by which any request selects rows."""
+    """Return the sequences whose number a request stores in a column by which any request selects rows.
+
+    A balance may equal such a key by chance. So the key must differ between the sends, and the number must not fall.
+    """
     keys: set[ColumnKey] = set()
     for profile in profiles:
         for call in profile.last_calls:
@@ -103,11 +106,19 @@ def id_counters_of(profiles: Sequence[RequestProfile]) -> frozenset[ColumnKey]:
     counters = set()
     for profile in profiles:
         for update, insert in updates_before_inserts(profile.last_calls):
-            new_keys = {digest for column, digest in numbers_in(insert).items() if column in keys}
+            new_keys = {digest for column, digest in _varying_numbers_in(insert, profile).items() if column in keys}
             for counter, digest in numbers_in(update).items():
-                if counter in profile.sequences and digest in new_keys:
+                is_stored_as_key = counter in profile.sequences and digest in new_keys
+                if is_stored_as_key and kind_of_counter(counter, profile) is not CounterKind.BALANCE:
                     counters.add(counter)
     return frozenset(counters)
+
+
+def _varying_numbers_in(write: Call, profile: RequestProfile) -> dict[ColumnKey, str]:
+    """Return the `numbers_in` a write, without those that it stores in every normal send."""
+    usual_writes = (usual for usual in profile.effect if usual.key == call_key(write))
+    fixed = {(value.column, value.digest) for usual in usual_writes for value in usual.fixed_values}
+    return {column: digest for column, digest in numbers_in(write).items() if (column[2], digest) not in fixed}
 
 
 def updates_before_inserts(calls: Iterable[Call]) -> list[tuple[Call, Call]]:

@@ -74,7 +74,8 @@ class Comparison(Generic[_Baseline_co]):
             anomaly = self._rows.decide(quantity, self._compare(quantity) if quantity in self._written else None)
             if anomaly is None or not self._matters(anomaly):
                 continue
-            anomaly = replace(anomaly, is_doubtful=not premises.hold_for(anomaly) or self.is_repaired(anomaly))
+            if not premises.hold_for(anomaly) or self.is_repaired(anomaly):
+                anomaly = replace(anomaly, is_doubtful=True)
             if anomaly.kind is AnomalyKind.UNBALANCED:
                 of_one_order.append(anomaly)
             else:

@@ -118,10 +118,20 @@ class ReadingComparison:
         effects = (self._actual, *self._serial_effects)
         is_updated = any(effect.cells(quantity, WriteOperation.UPDATE) for effect in effects)
         anomaly = self._update_anomaly(quantity) if is_updated else None
-        # A number that repeats a key, as the position of the newest event does, has the gaps of that key's sequence.
-        if anomaly is not None and _is_larger_step(anomaly) and all(effect.follows_key(quantity) for effect in effects):
-            anomaly = None
+        if anomaly is not None and _is_larger_step(anomaly) and self._may_follow_sequence(quantity):
+            return self._new_value_anomaly(quantity) or replace(anomaly, is_doubtful=True)
         return anomaly or self._new_value_anomaly(quantity)
+
+    def _may_follow_sequence(self, column: Quantity) -> bool:
+        """Return whether a number repeats a new key, as the position of the newest event does, and so may have gaps.
+
+        That is never certain: in a new database, a count of rows equals their newest ID too. A number that ends the
+        same in each run of an order comes from no sequence.
+        """
+        for order in self._orders:
+            if agreed(order, lambda effect: _sorted([update.after for update in effect.updates(column)])) is not None:
+                return False
+        return all(effect.follows_key(column) for effect in (self._actual, *self._serial_effects))
 
     # ---- The number of rows
 

@@ -46,8 +46,9 @@ class SingleSendRows:
 
     @cached_property
     def anomalies(self) -> list[Anomaly]:
-        """The differences from the normal sends."""
-        return list(filter(None, map(self._comparison.anomaly, self._quantities)))
+        """The differences from the normal sends, without those that may be a gap in a sequence."""
+        anomalies = filter(None, map(self._comparison.anomaly, self._quantities))
+        return [anomaly for anomaly in anomalies if not anomaly.is_doubtful]
 
     def duplicates(self, dependency: str) -> list[Anomaly]:
         """Return the rows and the numbers of a dependency that have changed more than in a normal send."""

@@ -409,6 +409,35 @@ def test_a_total_that_equals_a_new_key_excuses_a_gap_but_no_second_row(
     assert isinstance(service.retry([PROCEDURE], [PROCEDURE], fault="lose_reply"), Weakness) == is_weakness
 
 
+@pytest.mark.parametrize("is_recognized", [True, False])
+def test_a_further_step_that_equals_a_new_key_is_a_note(is_recognized: bool) -> None:
+    """The failed attempt deletes its entry but leaves the total, which so keeps up with the IDs."""
+
+    def change(start: int, count: int) -> RowChanges:
+        entries = [inserted("entries", entry_id=start + number + 1) for number in range(count)]
+        return rows(*entries, updated("accounts", total=(start, start + count)))
+
+    calls = [ENTRY, PROCEDURE]
+    second, count = ([], 1) if is_recognized else (calls, 2)
+    service = ServiceWithRows(calls, second, lambda run: change(3 * run, 1), lambda run: change(3 * run, count))
+    service.with_rows(rows(inserted("entries", entry_id=11), updated("accounts", total=(9, 11))))
+
+    assert is_note(service.retry(calls, calls, fault="lose_reply", cleanup=[write("DELETE entries")]))
+
+
+@pytest.mark.parametrize(("start", "step"), [(0, 1), (3, -1)])
+def test_a_total_that_equals_the_ids_of_a_user_and_a_product_is_no_sequence(start: int, step: int) -> None:
+    def change(steps: int) -> RowChanges:
+        entry = inserted("entries", user_id=1, product_id=2)
+        return rows(entry, updated("accounts", total=(start, start + steps * step)))
+
+    service = ServiceWithRows([PROCEDURE], [], lambda _: change(1), lambda _: change(1)).with_rows(change(2))
+
+    judgment = service.retry([PROCEDURE], [PROCEDURE], fault="lose_reply")
+
+    assert anomalies(judgment) == [(AnomalyKind.DUPLICATE, "accounts")]
+
+
 def test_a_table_that_the_background_has_written_is_not_judged_by_its_rows() -> None:
     service = with_trigger().with_rows(rows(inserted("entries"), inserted("entries"), balance(5)))
     history = service.race_history(ENTRY, [ENTRY])

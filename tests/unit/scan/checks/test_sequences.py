@@ -24,7 +24,7 @@ from raftchaos.scan.history.sequences import CounterKind, id_counters_of, sequen
 from raftchaos.scan.history.serializability.anomalies import AnomalyKind
 from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.harms import Severity
-from raftchaos.scan.model.profiles import Background
+from raftchaos.scan.model.profiles import Background, RequestProfile
 from raftchaos.scan.model.roles import NO_OVERRIDES
 from raftchaos.scan.model.rows import RowChanges
 from tests.support.changed_rows import ServiceWithRows, inserted, rows, updated
@@ -197,11 +197,16 @@ DELETE_HOST = by_host_id(write("DELETE hosts"))
 MISSED_DELETION = structs.replace(DELETE_HOST, rows_changed=0)
 
 
+def with_varying_values(request: RequestProfile) -> RequestProfile:
+    """Return a profile whose writes have stored other values in each send."""
+    return replace(request, effect=tuple(replace(usual, fixed_values=frozenset()) for usual in request.effect))
+
+
 def beside_creation(usual: list[Call], second: Sequence[Call] = (), second_status: int = 200) -> Service:
     """Return a service in which another request shows that `NEXT_ID` hands out the IDs of hosts."""
     service = Service(usual, second, second_status)
     creation = profile("POST /hosts", [next_id(HOST_ID), write("INSERT hosts", host_id=HOST_ID)])
-    profiles = [replace(creation, sequences=frozenset([NEXT_ID])), service.profile]
+    profiles = [with_varying_values(replace(creation, sequences=frozenset([NEXT_ID]))), service.profile]
     service.baseline.classifier = Classifier.of(profiles, Background(), NO_OVERRIDES)
     return service
 
@@ -249,7 +254,26 @@ def test_a_value_that_may_hide_an_amount_is_no_mere_record_of_a_deletion(kind: V
 def test_a_number_by_which_nothing_is_selected_is_a_sequence_only_in_its_own_request() -> None:
     deposit = profile("POST /deposits", [next_id(5), write("INSERT entries", balance=5)])
 
-    assert not id_counters_of([replace(deposit, sequences=frozenset([NEXT_ID]))])
+    assert not id_counters_of([with_varying_values(replace(deposit, sequences=frozenset([NEXT_ID])))])
+
+
+def retry_of_ledger_with_key(step: int, *, is_key_fixed: bool) -> Judgment:
+    """Judge a further step of a balance that has equaled the ID of a host in the last normal send."""
+    ledger = Ledger(step, is_recognized=False, amount=1, host_id=1000 + step)
+    service = ledger.service
+    condition = RowCondition("entries", "host_id", ConditionKind.EQUAL, "1")
+    listing = profile("GET /entries", [structs.replace(READ, conditions=(condition,))])
+    request = service.profile if is_key_fixed else with_varying_values(service.profile)
+    service.baseline.classifier = Classifier.of([request, listing], Background(), NO_OVERRIDES)
+    return ledger.retry_with_further_step()
+
+
+def test_a_balance_that_passes_a_fixed_key_is_no_counter_of_ids() -> None:
+    assert retry_of_ledger_with_key(1, is_key_fixed=True) is MAY_BE_BALANCE
+
+
+def test_a_falling_balance_is_no_counter_of_ids() -> None:
+    assert (AnomalyKind.UNBALANCED, "accounts") in anomalies(retry_of_ledger_with_key(-1, is_key_fixed=False))
 
 
 def test_an_id_that_is_handed_out_twice_is_high() -> None:
