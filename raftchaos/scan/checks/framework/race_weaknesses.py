@@ -233,7 +233,7 @@ def _rank_for_pair(
     """Return a key that puts the most telling anomaly first.
 
     A table that was read is near the cause. One that many steps write, as with comments, only accompanies their work.
-    That counts first, because timing decides whether a read is attributed to a request if a worker makes it too.
+    The writers count first: if a worker makes the same read, timing decides whether it is attributed to the request.
     """
     quantity = anomaly.quantity
     is_count = anomaly.aspect is Aspect.COUNT

@@ -9,7 +9,8 @@
 | none, although they could | differ | none |
 
 Statements cannot show the work of triggers, procedures and foreign keys, the result of an upsert or of a write without
-a reply, and the values that the server computes. Of new rows, they are compared only in numbers. Where they can judge,
+a reply, and the values that the server computes. Nor can they show by how much a retry has changed a number that the
+service sets, since they have only its digest. Of new rows, they are compared only in numbers. Where they can judge,
 they know more than the rows, such as who has written what, and after which read.
 """
 
@@ -22,7 +23,7 @@ from msgspec.structs import replace
 
 from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind
 from raftchaos.scan.history.requests import is_refusal
-from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect
+from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect, ChangeDifference
 from raftchaos.scan.history.serializability.baselines import Baseline
 from raftchaos.scan.history.serializability.readings import ReadingComparison
 from raftchaos.scan.history.serializability.row_updates import counter_of
@@ -112,9 +113,15 @@ class RowJudge:
             of_statements = None
         if of_statements is not None:
             return self._with_rows(of_statements, of_rows)
-        if of_rows is None or not self._is_hidden(quantity, of_rows):
+        if of_rows is None:
             return None
-        return replace(of_rows, quantity=quantity, is_only_in_rows=True)
+        anomaly = replace(of_rows, quantity=quantity, is_only_in_rows=True)
+        if self._is_hidden(quantity, of_rows):
+            return anomaly
+        if not self._is_amount_of_retry(anomaly):
+            return None
+        # A number that each copy raises by one may be a sequence, although the scan has not seen where it is stored.
+        return replace(anomaly, is_doubtful=True) if _has_steps_of_one(anomaly) else anomaly
 
     def _with_rows(self, of_statements: Anomaly, of_rows: Anomaly | None) -> Anomaly:
         """Return an anomaly of the statements with its rows. If their counts of rows differ, the reading decides."""
@@ -176,6 +183,11 @@ class RowJudge:
         is_derived = any(value.write.protocol is CallProtocol.SQLITE for value in values)
         return not values or is_derived or any(value.kind is ValueKind.COMPUTED for value in values)
 
+    def _is_amount_of_retry(self, anomaly: Anomaly) -> bool:
+        """Return whether a number that the service sets has changed as with one copy, or as with two, but not both."""
+        is_set = anomaly.quantity.measure is Measure.VALUE
+        return is_set and anomaly.kind is AnomalyKind.UNBALANCED and not self._run.is_race
+
     def _is_miscounted(self, rows: Quantity) -> bool:
         """Return whether the statements of any run add up to another number of rows than was read."""
         for run in self._runs:
@@ -186,6 +198,11 @@ class RowJudge:
     def _has_unknown_fate(self, quantity: Quantity) -> bool:
         unknown = self._run.unknown_effect
         return any(other.table == quantity.table for other in (*unknown.writes, *unknown.uncountable))
+
+
+def _has_steps_of_one(anomaly: Anomaly) -> bool:
+    """Return whether a number has changed as with two copies, where a single copy adds one to it."""
+    return isinstance(anomaly.difference, ChangeDifference) and anomaly.difference.expected == (1,)
 
 
 def _as_in_rows(quantity: Quantity) -> Quantity:

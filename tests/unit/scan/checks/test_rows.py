@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
@@ -436,6 +437,33 @@ def test_a_total_that_equals_the_ids_of_a_user_and_a_product_is_no_sequence(star
     judgment = service.retry([PROCEDURE], [PROCEDURE], fault="lose_reply")
 
     assert anomalies(judgment) == [(AnomalyKind.DUPLICATE, "accounts")]
+
+
+def retry_of_set_total(step: int, step_count: int, shipment_count: int) -> Judgment:
+    """Judge a retry of a request that computes a total, stores it, and then adds a shipment in a commit of its own."""
+
+    def calls(copy: int) -> list[Call]:
+        update = structs.replace(write("UPDATE accounts", total=50 + copy * step), is_idempotent=True)
+        return [READ, update, SHIPMENT]
+
+    def change(start: int, steps: int, shipments: int) -> RowChanges:
+        return rows(updated("accounts", total=(start, start + steps * step)), *[inserted("shipments")] * shipments)
+
+    def usual(copies: int) -> Callable[[int], RowChanges]:
+        return lambda run: change(50 + 20 * run, copies, copies)
+
+    service = ServiceWithRows(calls(1), calls(2), usual(1), usual(2)).with_rows(change(50, step_count, shipment_count))
+    return service.retry(calls(1), calls(step_count))
+
+
+@pytest.mark.parametrize("step", [-5, -1, 5])
+def test_a_total_that_the_service_sets_must_change_as_often_as_its_rows(step: int) -> None:
+    assert (AnomalyKind.UNBALANCED, "accounts") in anomalies(retry_of_set_total(step, step_count=2, shipment_count=1))
+    assert retry_of_set_total(step, step_count=1, shipment_count=1) is None
+
+
+def test_a_further_step_of_one_may_be_a_gap_in_a_number_that_the_service_sets() -> None:
+    assert is_note(retry_of_set_total(1, step_count=2, shipment_count=1))
 
 
 def test_a_table_that_the_background_has_written_is_not_judged_by_its_rows() -> None:

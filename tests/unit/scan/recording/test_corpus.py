@@ -112,6 +112,12 @@ def guesses(scan: JudgedScan, rename: Callable[[str], str] = str) -> dict[tuple[
     return results
 
 
+def without_table(key: tuple[str, ...]) -> tuple[str, ...]:
+    """Return a key of `guesses` without the end of its fingerprint, which for a pair is the name of a table."""
+    trial, fingerprint, severity = key
+    return (trial, fingerprint.rpartition(":")[0], severity)
+
+
 @pytest.mark.simulation
 @pytest.mark.parametrize(
     "last_words", ["items", "logs versions changes", "versions changes logs", "changes logs versions"]
@@ -135,9 +141,10 @@ def test_renaming_the_tables_changes_no_finding_about_data(recording: Recording,
     assert all(data.isdisjoint(guess.tables) for guess in after.values() if guess is not None)
     # A pair that is named after another table may be named after its damaged data instead, but must keep its weakness.
     other_tables = set(new_names.values()) - data
-    named_after_others = {(trial, severity) for trial, name, severity in before if name.split(":")[-1] in other_tables}
-    kept = named_after_others & {(trial, severity) for trial, _, severity in after}
-    changed = [key for key in before.keys() ^ after.keys() if (key[0], key[2]) not in kept]
+    changed = before.keys() ^ after.keys()
+    for old, new in itertools.product(before.keys() - after.keys(), after.keys() - before.keys()):
+        if without_table(old) == without_table(new) and old[1].rpartition(":")[2] in other_tables:
+            changed -= {old, new}
     # Only a weakness that says that it rests on a guess about another table may come or go.
     assert not [key for key in changed if (before | after)[key] is None]
 
