@@ -33,6 +33,8 @@ SCHEMA = """
     CREATE TABLE tickets (name text, number int);
     CREATE SEQUENCE ticket_numbers;
     CREATE TABLE settings (name text PRIMARY KEY, language text);
+    CREATE TABLE stock (item text PRIMARY KEY, quantity int);
+    INSERT INTO stock VALUES ('book', 100000);
 """
 RETRY_PAUSE_SECONDS = 0.8
 IS_REPAIRED = "repaired" in sys.argv
@@ -157,6 +159,17 @@ def pay(database: psycopg.Connection, name: str) -> int:
     with database.transaction() if IS_REPAIRED else contextlib.nullcontext():
         if database.execute("INSERT INTO payments VALUES (%s) ON CONFLICT DO NOTHING", [name]).rowcount:
             database.execute("INSERT INTO shipments VALUES (%s)", [name])
+    return 200
+
+
+@action
+def buy(database: psycopg.Connection, name: str) -> int:
+    """Take from the stock twice for one shipment in a retry. The new quantity is computed here, as an ORM does."""
+    database.execute("SELECT pg_advisory_lock(1)")
+    with database.transaction() if IS_REPAIRED else contextlib.nullcontext():
+        ((quantity,),) = database.execute("SELECT quantity FROM stock WHERE item = 'book'")
+        database.execute("UPDATE stock SET quantity = %s WHERE item = 'book'", [quantity - 5])
+        database.execute("INSERT INTO shipments VALUES (%s)", [name])
     return 200
 
 

@@ -57,6 +57,7 @@ def bank(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bank]:
     [
         ("deposit", "race_condition", AnomalyKind.LOST_UPDATE, "accounts"),
         ("pay", "unsafe_retry", AnomalyKind.MISSING, "shipments"),
+        ("buy", "unsafe_retry", AnomalyKind.UNBALANCED, "stock"),
         ("credit", "redelivery", AnomalyKind.DUPLICATE, "credits"),
         ("export", "unsafe_retry", AnomalyKind.MISSING, "exports"),
         ("reward", "transaction_conflict", AnomalyKind.DUPLICATE, "accounts"),
