@@ -135,13 +135,12 @@ class SharedRedirect:
 
     async def _start_proxy(self) -> None:
         plan = self.plan
-        with self._explain_failure():
+        with self._explain_failure(), contextlib.ExitStack() as stack:
             users = await run_blocking(plan.client_users, self._own_pids())
-            sockets = await run_blocking(tables.open_proxy_sockets, plan, users)
-            with contextlib.closing(sockets):
-                self._ports = tables.ports_of(sockets.listeners)
-                spec = RedirectSpec(await run_blocking(self._proxy_spec), sockets.callers)
-                await self._proxy.add_redirect(spec, sockets.nat_table, *sockets.listeners.values())
+            sockets = await run_blocking(tables.open_proxy_sockets, plan, users, stack)
+            self._ports = tables.ports_of(sockets.listeners)
+            spec = RedirectSpec(await run_blocking(self._proxy_spec), sockets.callers)
+            await self._proxy.add_redirect(spec, sockets.nat_table, *sockets.listeners.values())
 
     def _proxy_spec(self) -> ProxySpec:
         plan = self.plan
@@ -164,9 +163,9 @@ class SharedRedirect:
 
     async def _set_rules(self, plan: RedirectPlan) -> None:
         """Replace the rules as a whole, because only the proxy process could change those that it owns."""
-        with self._explain_failure():
-            owner, renewal = await run_blocking(tables.install_rules, plan, self._ports)
-        with owner:
+        with contextlib.ExitStack() as stack:
+            with self._explain_failure():
+                owner, renewal = await run_blocking(tables.install_rules, plan, self._ports, stack)
             await self._proxy.set_redirect_rules(RedirectRules(plan.name, renewal), owner)
         self.plan = plan
 

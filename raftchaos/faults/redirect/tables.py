@@ -2,6 +2,8 @@
 
 Each table belongs to a netlink socket, and the kernel deletes it when the last copy of that socket is closed. All
 functions block, and raise `CommandError`, `NamespaceGoneError` or `OSError`.
+
+Each socket is put on the caller's `ExitStack`, because a caller that is cancelled meanwhile never gets the result.
 """
 
 from __future__ import annotations
@@ -49,34 +51,27 @@ class ProxySockets(NamedTuple):
     """The listening sockets on loopback, by IP version."""
     callers: CallerMaps
 
-    def close(self) -> None:
-        """Close this process's copies."""
-        for sock in (self.nat_table, *self.listeners.values()):
-            sock.close()
 
-
-def open_proxy_sockets(plan: RedirectPlan, users: Sequence[User]) -> ProxySockets:
+def open_proxy_sockets(plan: RedirectPlan, users: Sequence[User], stack: contextlib.ExitStack) -> ProxySockets:
     """Listen in the clients' namespace, and turn on NAT.
 
     Raises:
         InjectionFailed: The firewall would drop a call of one of the users if it were redirected.
     """
-    with contextlib.ExitStack() as stack:
-        listeners = netns.call_in(plan.namespace, partial(_listen_on_loopback, stack))
-        table = _new_table_name()
-        builder = NftScriptBuilder(table, _OBJECT_PREFIX)
-        _add_nat_chain(builder, plan, ports_of(listeners))
-        _add_unmarking_chain(builder, ports_of(listeners))
-        callers, recording_rules = _add_caller_maps(builder, table)
-        nat_table = stack.enter_context(nftables.install_owned_table(plan.namespace, builder.render(), recording_rules))
-        destination_by_version = {endpoint.address.version: endpoint for endpoint in plan.destinations}
-        for version in destination_by_version.keys() & listeners.keys():
-            destination = destination_by_version[version]
-            listener = listeners[version]
-            mark = _test_mark(listener.getsockname()[1])
-            for user in users:
-                trial_connections.check_way_to_proxy(plan.namespace, user, destination, listener, mark)
-        stack.pop_all()
+    listeners = netns.call_in(plan.namespace, partial(_listen_on_loopback, stack))
+    table = _new_table_name()
+    builder = NftScriptBuilder(table, _OBJECT_PREFIX)
+    _add_nat_chain(builder, plan, ports_of(listeners))
+    _add_unmarking_chain(builder, ports_of(listeners))
+    callers, recording_rules = _add_caller_maps(builder, table)
+    nat_table = stack.enter_context(nftables.install_owned_table(plan.namespace, builder.render(), recording_rules))
+    destination_by_version = {endpoint.address.version: endpoint for endpoint in plan.destinations}
+    for version in destination_by_version.keys() & listeners.keys():
+        destination = destination_by_version[version]
+        listener = listeners[version]
+        mark = _test_mark(listener.getsockname()[1])
+        for user in users:
+            trial_connections.check_way_to_proxy(plan.namespace, user, destination, listener, mark)
     return ProxySockets(nat_table, listeners, callers)
 
 
@@ -85,7 +80,9 @@ def ports_of(listeners: Mapping[int, socket.socket]) -> dict[int, int]:
     return {version: listener.getsockname()[1] for version, listener in listeners.items()}
 
 
-def install_rules(plan: RedirectPlan, ports: Mapping[int, int]) -> tuple[socket.socket, bytes]:
+def install_rules(
+    plan: RedirectPlan, ports: Mapping[int, int], stack: contextlib.ExitStack
+) -> tuple[socket.socket, bytes]:
     """Redirect new connections for the length of a lease. Return the rules' owner, and the renewing transaction."""
     table = _new_table_name()
     builder = NftScriptBuilder(table, _OBJECT_PREFIX)
@@ -106,7 +103,7 @@ def install_rules(plan: RedirectPlan, ports: Mapping[int, int]) -> tuple[socket.
     rules += [f"{condition} goto {to_proxy}" for condition in conditions]
     builder.add_chain("output", rules, base_chain_spec("nat", "output", priority))
     renewal = nftables.encode_renewal(table, _OBJECT_PREFIX, limits.LEASE_SECONDS)
-    return nftables.install_owned_table(plan.namespace, builder.render()), renewal
+    return stack.enter_context(nftables.install_owned_table(plan.namespace, builder.render())), renewal
 
 
 def delete_translations(plan: RedirectPlan, ports: Mapping[int, int]) -> None:

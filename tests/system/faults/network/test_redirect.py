@@ -33,6 +33,7 @@ from raftchaos.common.system.users import User, create_tcp_socket_as
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.network import host_resolver, netns, sock_diag, target_resolver
+from raftchaos.faults.redirect import tables
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import Consent
@@ -540,6 +541,30 @@ async def test_postgresql_loses_tls_only_with_consent_and_no_transaction_at_the_
     await redirect.revert()
     direct = connect()
     assert (direct.pgconn.ssl_in_use, direct.execute("SELECT id FROM orders").fetchall()) == (True, [(7,)])
+
+
+@pytest.mark.parametrize("step", ["open_proxy_sockets", "install_rules"])
+async def test_no_table_stays_if_a_redirect_is_cancelled_while_it_creates_one(
+    node: Node, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    loop = asyncio.get_running_loop()
+    create = getattr(tables, step)
+    results = []  # This keeps the garbage collector from closing a socket that was left open.
+
+    def cancel_and_create(*arguments: object) -> object:
+        loop.call_soon_threadsafe(injection.cancel)
+        results.append(create(*arguments))
+        return results[-1]
+
+    monkeypatch.setattr(tables, step, cancel_and_create)
+    redirect = node.fault("redirect", faults=["http_error"])
+    injection = asyncio.create_task(redirect.inject())
+    with pytest.raises(asyncio.CancelledError):
+        await injection
+    await redirect.revert()
+
+    assert results
+    await node.wait_until_clean()
 
 
 async def test_mysql_keeps_a_transaction_that_a_select_has_begun(node: Node, tmp_path: Path) -> None:
