@@ -9,7 +9,7 @@ import pytest
 from msgspec import structs
 
 from raftchaos.proxy.results.calls import Call
-from raftchaos.scan.checks import partial_write, race_condition, swallowed_error, unsafe_retry
+from raftchaos.scan.checks import duplicate_write, partial_write, race_condition, swallowed_error, unsafe_retry
 from raftchaos.scan.checks.framework.check import Check, Judgment, Weakness
 from raftchaos.scan.checks.framework.repetition_check import REPAIRED_LATER
 from raftchaos.scan.history.repairs import LaterSteps
@@ -119,6 +119,17 @@ def test_a_row_without_the_data_of_the_request_is_no_repair() -> None:
     assert is_high(judge(unsafe_retry.CHECK, service, later))
 
 
+@pytest.mark.parametrize(("row", "is_repaired"), [("row", True), ("another row", False)])
+def test_an_update_repairs_only_the_row_that_the_failed_one_has_selected(row: str, is_repaired: bool) -> None:
+    activation = write("UPDATE wallets", state="active")
+    service = sign_up(activation)
+    repair = other(activation, change=structs.replace(activation.change, row_digest=row))
+
+    judgment = judge(unsafe_retry.CHECK, service, later_steps(refused_retry(service, activation), PAGE, [repair]))
+
+    assert judgment is REPAIRED_LATER if is_repaired else is_high(judgment)
+
+
 def test_what_the_next_step_leaves_missing_is_still_high() -> None:
     service = sign_up(WALLET, write("INSERT vouchers"))
 
@@ -160,6 +171,15 @@ def test_a_single_send_may_be_repaired_too(check: Check, usual: list[Call], call
 
     assert is_high(judge(check, service, later_steps(history, PAGE, [])))
     assert not isinstance(judge(check, service, later_steps(history, PAGE, [WALLET])), Weakness)
+
+
+def test_a_write_that_the_service_sent_twice_may_be_repaired_too() -> None:
+    service = Service([WALLET])
+    history = interrupted(service.profile, [structs.replace(WALLET, **RESET), WALLET], good(), fault="lose_reply")
+
+    assert is_high(judge(duplicate_write.CHECK, service, later_steps(history, PAGE, [])))
+    repaired = judge(duplicate_write.CHECK, service, later_steps(history, PAGE, [write("DELETE wallets")]))
+    assert repaired is duplicate_write.MAY_BE_REPEATABLE
 
 
 def test_a_recording_keeps_the_later_steps() -> None:

@@ -531,6 +531,15 @@ def test_a_table_is_locked_only_if_a_routine_updates_it_or_a_procedure_adds_to_i
     assert locked_tables(write("UPDATE accounts", title="new"), rows(balance(5))) == ["accounts"]
 
 
+def test_a_procedure_is_untested_if_the_number_of_its_rows_varies() -> None:
+    def change(run: int, copies: int) -> RowChanges:
+        return rows(balance(5 * copies, run), *[inserted("entries")] * (run + copies))
+
+    service = ServiceWithRows([PROCEDURE], [PROCEDURE], lambda run: change(run, 1), lambda run: change(run, 2))
+
+    assert service.with_rows(change(1, 2)).race(PROCEDURE, [PROCEDURE]) == repetitions.UNREADABLE_WRITE
+
+
 def test_a_procedure_is_untested_in_a_trial_whose_rows_were_not_read() -> None:
     assert with_procedure().race(PROCEDURE, [PROCEDURE]) == repetitions.UNREADABLE_WRITE
 
