@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import threading
 from collections.abc import AsyncIterator
 from functools import partial
 from typing import Any
@@ -136,6 +137,22 @@ async def test_a_large_task_occupies_the_loop_no_longer_than_a_small_one() -> No
     small = await measure_cpu_time(partial(run_task, SampleBatch.of(1, 0, timings("t", 20, 1))))
     large = await measure_cpu_time(partial(run_task, SampleBatch.of(1, 0, timings("t", 300, 100))))
     assert large.longest_callback < 3 * small.longest_callback
+
+
+async def test_samples_are_evaluated_outside_the_thread_of_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    threads = set()
+    update = term_planner.SteadyStateEvaluator.update
+
+    def update_and_note_thread(*arguments: object) -> None:
+        threads.add(threading.current_thread())
+        update(*arguments)
+
+    monkeypatch.setattr(term_planner.SteadyStateEvaluator, "update", update_and_note_thread)
+
+    await run_task(SampleBatch.of(1, 0, timings("t", 20, 1)))
+
+    assert threads
+    assert threading.current_thread() not in threads
 
 
 def test_the_garbage_collector_does_not_visit_each_call() -> None:
