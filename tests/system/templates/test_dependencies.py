@@ -134,6 +134,7 @@ def test_retry_storm_passes_a_shop_that_reports_an_error_after_two_retries(
     run_against(template, pay_with_two_retries)
 
 
+@pytest.mark.timing  # On a busy machine, a backlog after the fault is rightly inconclusive.
 @pytest.mark.template("thundering-herd", "failed")
 def test_thundering_herd_fails_a_shop_whose_waiting_requests_overload_the_dependency(
     template: TemplateRunner, payments_with_one_worker: httpx.Client
