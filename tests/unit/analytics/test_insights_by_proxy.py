@@ -95,7 +95,7 @@ def test_the_impact_of_a_fault_and_the_recovery_from_it_are_measured_at_each_pro
     ((_, recovered_at),) = engine.history().excluded
     assert recovered_at == pytest.approx(START + 18 * 60, abs=10)
     effects = {impact.metric: impact.effect.value for impact in engine.impact(START + 900, START + 1080)}
-    assert effects[WEB_ERRORS] == pytest.approx(0.2, abs=0.05)
+    assert effects[WEB_ERRORS] == pytest.approx(20, abs=5)  # percentage points
 
 
 @pytest.mark.simulation
