@@ -130,11 +130,13 @@ def _fail_a_cell(cluster: Cluster, shop: Shop, record: ScenarioRecord) -> None:
         "during": ["before", "chaos", "after"],
         "timeoutSeconds": 10,
     }
-    document = orchestration("parallel", [outage("errors", 30)], {"names": ["node-1"]}, steadyState=[probe])
+    # For ten seconds, the faults of the previous task could explain the failure.
+    step = outage("errors", 30, delayBeforeSeconds=10)
+    document = orchestration("parallel", [step], {"names": ["node-1"]}, steadyState=[probe])
     annotations = CellPosition("shop", "web", FaultKind.ERRORS).to_annotations()
     document["metadata"] = {"name": "cell", "annotations": annotations}
     record.tasks["cell"] = cluster.submit(document)
-    cluster.wait_task(record.tasks["cell"], 60)
+    cluster.wait_task(record.tasks["cell"], 90)
 
 
 def _kill_the_leader(cluster: Cluster, shop: Shop, record: ScenarioRecord) -> None:
