@@ -1,5 +1,5 @@
 # The image of your registry; see docs/guides/kubernetes.md.
-image: raftchaos:0.4.0
+image: raftchaos:0.5.0
 
 # Peers that vote: 1, 3, 5 or 7. One is enough to try it; three survive the loss of one.
 # To go beyond three later, or back, also run `raftchaos autopilot set --voters N`.

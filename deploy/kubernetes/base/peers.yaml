@@ -34,7 +34,7 @@ spec:
           labelSelector: {matchLabels: {app.kubernetes.io/name: raftchaos}}
       containers:
         - name: peer
-          image: raftchaos:0.4.0
+          image: raftchaos:0.5.0
           command: [/bin/sh, -c]
           args: # only the first creates a cluster, and only while there is no token to join one
             - |

@@ -70,7 +70,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       containers:
         - name: peer
-          image: raftchaos:0.4.0
+          image: raftchaos:0.5.0
           command: [/bin/sh, -c]
           args:
             - |
