@@ -1,8 +1,7 @@
 """Tests the documented upgrades: of a cluster peer by peer, and from 0.3.0 with a backup.
 
-No earlier release can be upgraded peer by peer yet, so the working tree with a lower version and protocol takes the
-place of the previous release. The two refuse each other. So the upgraded peers are first a minority that waits, and
-then a majority that takes over from the old leader.
+The previous release is built from its commit. It has an earlier protocol, so the two releases refuse each other. The
+upgraded peers are first a minority that waits, and then a majority that takes over from the old leader.
 """
 
 from __future__ import annotations
@@ -33,7 +32,8 @@ from tests.support.processes.http_traffic import Sampler, Upstream, probe
 from tests.support.processes.installed_peer import InstalledPeer, run
 from tests.support.processes.kept_alive import KeptAliveHttp, Outcome, SteadyTraffic
 
-PREVIOUS_VERSION: Final = "0.3.99"
+PREVIOUS_VERSION: Final = "0.4.0"
+PREVIOUS_COMMIT: Final = "d5dd9402b"
 COMMIT_OF_0_3_0: Final = "ebe5307d8"
 WHEEL_SOURCES: Final = ("raftchaos", "cli", "setup.cfg", "pyproject.toml", "README.md", "LICENSE")
 LONG_FAULT_SECONDS: Final = 90
@@ -77,19 +77,16 @@ def export_commit(commit: str, target: Path) -> Path:
     return target
 
 
-def replace_text(file: Path, old: str, new: str) -> None:
-    text = file.read_text()
-    assert old in text
-    file.write_text(text.replace(old, new))
-
-
 @pytest.fixture(scope="module")
 def wheels(tmp_path_factory: pytest.TempPathFactory) -> Wheels:
     folder = tmp_path_factory.mktemp("wheels")
-    previous = copy_working_tree(folder / "previous")
-    replace_text(previous / "raftchaos" / "_version.py", f'"{VERSION}"', f'"{PREVIOUS_VERSION}"')
+    previous = export_commit(PREVIOUS_COMMIT, folder / "previous")
+    # As long as the protocol has not changed since that release, it gets an earlier one, which is the harder upgrade.
     formats = previous / "raftchaos" / "common" / "records" / "formats.py"
-    replace_text(formats, f"PEER_PROTOCOL: Final = {PEER_PROTOCOL}", f"PEER_PROTOCOL: Final = {PEER_PROTOCOL - 1}")
+    declaration = "PEER_PROTOCOL: Final = {}\n"
+    formats.write_text(
+        formats.read_text().replace(declaration.format(PEER_PROTOCOL), declaration.format(PEER_PROTOCOL - 1))
+    )
     return Wheels(build_wheel(previous), build_wheel(copy_working_tree(folder / "current")))
 
 

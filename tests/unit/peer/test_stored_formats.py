@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -17,7 +18,6 @@ import msgpack
 import msgspec
 import pytest
 
-from raftchaos._version import VERSION
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
 from raftchaos.cluster.restore import prepare_restored_state
@@ -37,8 +37,11 @@ from raftchaos.peer.lifecycle.recovery import force_new_cluster, read_backup
 from raftchaos.peer.lifecycle.upgrade import check_upgrade
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec
 from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
+from tests.support.paths import REPOSITORY_ROOT
 
 DATA = Path(__file__).parents[2] / "data"
+RELEASES = re.findall(r"^## ([0-9.]+)$", (REPOSITORY_ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+"""The versions that the changelog does not mark as unreleased, the latest first."""
 SNAPSHOT_TASKS = 7
 """The position of the unfinished tasks in a snapshot of 0.3.0."""
 SNAPSHOT_FINISHED_TASKS = 10
@@ -216,7 +219,7 @@ def test_a_snapshot_or_command_without_a_migration_is_refused(monkeypatch: pytes
 # ---- The data of releases. `tests/system/cluster/test_upgrade.py` also starts peers on it.
 
 
-@pytest.mark.parametrize("release", sorted({VERSION, *(folder.parent.name for folder in DATA.glob("*/snapshot"))}))
+@pytest.mark.parametrize("release", sorted({RELEASES[0], *(folder.parent.name for folder in DATA.glob("*/snapshot"))}))
 def test_the_data_of_every_release_can_be_opened(tmp_path: Path, release: str) -> None:
     for kind in ("log", "snapshot"):
         folder = shutil.copytree(DATA / release / kind, tmp_path / kind)
@@ -389,7 +392,7 @@ def test_the_faults_of_a_running_peer_of_0_3_0_stay_active(directory_of_0_3_0: P
 def test_a_directory_whose_log_has_no_migration_is_not_converted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    folder = shutil.copytree(DATA / VERSION / "log", tmp_path / "data")
+    folder = shutil.copytree(DATA / RELEASES[0] / "log", tmp_path / "data")
     folder.chmod(0o700)
     next_format = later(formats.DATA_DIRECTORY)
     monkeypatch.setitem(MIGRATIONS, (next_format.name, next_format.version - 1), lambda data: data)
