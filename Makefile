@@ -14,13 +14,15 @@ PYTEST := $(BIN)/python -m pytest
 # Pass HALF=scan or HALF=cluster to `make test` to leave out the tests of the other half.
 HALF =
 IMAGE := dist/raftchaos-image.tar
+# The tree of files that both the .deb and the .rpm install.
+PAYLOAD := build/payload
 
 # Benchmarks and tests start hundreds of peers. Without cached bytecode, each would compile raftchaos again.
 unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: help demo test lint format coverage docs pages pictures console deb dist bench soak lock clean
+.PHONY: help demo test lint format coverage docs pages pictures console payload deb rpm dist bench soak lock lock-python clean
 
 help:
 	@echo "make demo      watch, test and scan a small shop, and kill the leader during an experiment (a minute)"
@@ -33,11 +35,13 @@ help:
 	@echo "make pages     update the generated pages, schemas and dashboards"
 	@echo "make pictures  take the pictures in docs/img anew, from real runs (needs chromium)"
 	@echo "make console   build the web console from its source (needs npm)"
-	@echo "make deb       build only the Debian package, in dist (on Debian 12; needs dpkg-dev)"
-	@echo "make dist      build the wheel, the source archive, the Debian package and the container image in dist (as root on Debian 12)"
+	@echo "make deb       build only the .deb, in dist (needs micromamba and binutils)"
+	@echo "make rpm       build only the .rpm, in dist (also needs rpmbuild)"
+	@echo "make dist      build the wheel, the source archive, the .deb, the .rpm and the container image in dist (as root on Debian 12)"
 	@echo "make bench     run the benchmarks that the documentation cites (as root)"
 	@echo "make soak      run 10,000 simulated clusters, 100,000 generated documents, repeated kills, random failures and all scans (hours; as root)"
 	@echo "make lock      write the installed versions to requirements.lock"
+	@echo "               'make lock-python' pins the newest Python and OpenSSL for the .deb and the .rpm"
 	@echo "make clean     remove the environment, the builds and the caches"
 	@echo "CONTRIBUTING.md explains .ci/run, and how to run the other tests with pytest."
 
@@ -118,16 +122,20 @@ $(IMAGE): $(READY) deploy/Dockerfile $(wildcard $(shell git ls-files raftchaos c
 	$(BIN)/python -m deploy.image.pack build/image raftchaos:$$($(BIN)/python -c 'import raftchaos; print(raftchaos.__version__)') $@
 
 # setuptools would add the files that an earlier build has left in build/lib.
-deb: $(INSTALLED)
-	@command -v dpkg-shlibdeps > /dev/null || { echo "found no dpkg-shlibdeps; run: apt-get install dpkg-dev"; exit 1; }
-	rm -rf build/lib build/wheel
+payload: $(INSTALLED)
+	rm -rf build/lib build/wheel $(PAYLOAD)
 	$(BIN)/python -m pip wheel --disable-pip-version-check --quiet --no-deps --wheel-dir build/wheel .
-	PYTHON=$(CURDIR)/$(BIN)/python deploy/debian/build.sh dist build/wheel/*.whl
+	deploy/package/payload.sh $(PAYLOAD) build/wheel/*.whl
+
+deb rpm: payload
+	deploy/package/pack.sh $@ $(PAYLOAD) dist
 
 dist: $(READY)
-	rm -f $(IMAGE)
+	rm -rf $(IMAGE) $(PAYLOAD)
 	$(MAKE) $(IMAGE)
-	PYTHON=$(CURDIR)/$(BIN)/python deploy/debian/build.sh dist dist/*.whl
+	deploy/package/payload.sh $(PAYLOAD) dist/*.whl
+	deploy/package/pack.sh deb $(PAYLOAD) dist
+	deploy/package/pack.sh rpm $(PAYLOAD) dist
 	$(BIN)/python -m twine check --strict dist/*.whl dist/*.tar.gz
 
 pages: $(READY)
@@ -145,6 +153,9 @@ console:
 
 lock: $(READY)
 	$(BIN)/python -m pip freeze --exclude-editable > requirements.lock
+
+lock-python:
+	PYTHON=$(PYTHON) deploy/package/lock-python.sh
 
 clean:
 	rm -rf $(VENV) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -1,26 +1,17 @@
-"""Hosts with real systemd and its journal on one network, on which a test installs the Debian package."""
+"""Hosts with real systemd and its journal on one network, on which a test installs the .deb or the .rpm."""
 
 from __future__ import annotations
 
 import contextlib
-import os
 import re
 import shutil
-import subprocess
-import sys
-import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos._version import VERSION
 from tests.support.host.simulated_hosts import addresses_of, connect, network_switch
 from tests.support.host.systemd_host import SystemdHost, booted_host
-from tests.support.paths import REPOSITORY_ROOT
-from tests.support.requirements import require_programs
 
-NEXT_VERSION: Final = f"{VERSION}.1"
-_BUILD_TIMEOUT_SECONDS: Final = 1200
 _JOURNAL_SOCKET: Final = """[Unit]
 DefaultDependencies=no
 [Socket]
@@ -37,27 +28,6 @@ Type=notify
 ExecStart=/lib/systemd/systemd-journald
 StandardOutput=null
 """
-
-
-def build_package(folder: Path) -> Path:
-    """Build the package as `make dist` does, and return its path."""
-    require_programs("dpkg-deb", "dpkg-shlibdeps")
-    _run(sys.executable, "-m", "build", "--outdir", folder, REPOSITORY_ROOT)
-    _run(REPOSITORY_ROOT / "deploy/debian/build.sh", folder, *folder.glob("*.whl"))
-    (package,) = folder.glob("*.deb")
-    return package
-
-
-def repack_as_next_version(package: Path, target: Path) -> None:
-    """Write a copy of the package in which the package and the program have `NEXT_VERSION`."""
-    with tempfile.TemporaryDirectory() as folder:
-        root = Path(folder, "root")
-        _run("dpkg-deb", "--raw-extract", package, root)
-        (module,) = root.glob("usr/lib/raftchaos/lib/*/site-packages/raftchaos/_version.py")
-        for file in (module, root / "DEBIAN/control"):
-            file.write_text(file.read_text().replace(VERSION, NEXT_VERSION))
-        _run("/usr/bin/python3", "-m", "compileall", "-q", "-f", "--invalidation-mode", "unchecked-hash", module)
-        _run("dpkg-deb", "-Zzstd", "-z1", "--build", root, target)
 
 
 @contextlib.contextmanager
@@ -85,8 +55,3 @@ def printed_join_command(output: str) -> str:
     """Return the command in the output of `raftchaos token create --join`."""
     (command,) = re.findall(r"^RAFTCHAOS_JOIN_TOKEN=.*", output, re.MULTILINE)
     return str(command)
-
-
-def _run(*command: str | Path) -> None:
-    environment = {**os.environ, "PYTHON": sys.executable}
-    subprocess.run(command, env=environment, check=True, timeout=_BUILD_TIMEOUT_SECONDS)

@@ -14,13 +14,9 @@ import pytest
 
 from raftchaos.cli.signals import SIGNAL_EXIT_BASE
 from raftchaos.common.identity.tokens import new_join_token, parse_join_token
-from tests.support.host.packaged_hosts import (
-    NEXT_VERSION,
-    hosts_with_package,
-    printed_join_command,
-    repack_as_next_version,
-)
+from tests.support.host.packaged_hosts import hosts_with_package, printed_join_command
 from tests.support.host.systemd_host import SystemdHost
+from tests.support.packages import NEXT_VERSION, next_package
 from tests.support.paths import REPOSITORY_ROOT
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(1800)]
@@ -116,17 +112,17 @@ def test_a_failed_join_says_why_and_can_be_repeated(hosts: list[SystemdHost]) ->
     assert json.loads(b.run("raftchaos status --strong -o json"))["quorum"]["voters"] == ["b"]
 
 
-def test_an_upgrade_keeps_connections_and_a_purge_leaves_nothing(hosts: list[SystemdHost], package: Path) -> None:
+def test_an_upgrade_keeps_connections_and_a_purge_leaves_nothing(hosts: list[SystemdHost]) -> None:
+    next_deb = next_package("deb")
     a, b = hosts
     b.start_unit("web", f"{sys.executable} -m http.server --protocol HTTP/1.1 --bind 127.0.0.1 8000")
     b.write(CONFIG, PROXY_SETTINGS)
     join(b, a)
     assert b.run(f"cat {CONFIG}").startswith(PROXY_SETTINGS)
 
-    repack_as_next_version(package, b.folder / "next.deb")
     b.start_unit("client", KEPT_ALIVE_CLIENT, "StandardOutput=null\nStandardError=append:/srv/statuses")
     b.repeat_until("cat /srv/statuses", "200 0")
-    assert "has not confirmed its reload" not in b.run("apt-get install -y ./next.deb && rm next.deb")
+    assert "has not confirmed its reload" not in b.run(f"apt-get install -y {next_deb}")
     assert json.loads(b.run("raftchaos status -o json"))["version"] == NEXT_VERSION
     assert "200 0" in b.run("timeout 60 tail -n 0 -f /srv/statuses | head -n 1")
     first_request, *later_requests = b.run("systemctl stop client; cat /srv/statuses").splitlines()
