@@ -49,7 +49,7 @@ from raftchaos.faults.spec.resolved import Pod
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
 
-VERSION = 17
+VERSION = 18
 """The format version of commands; see `raftchaos.common.records.formats` for when to raise it."""
 FIRST_RELEASE = "0.4.0"
 """The oldest release whose peers can be in a cluster with this one. All later ones support its commands."""

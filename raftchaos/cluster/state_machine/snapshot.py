@@ -36,7 +36,7 @@ from raftchaos.experiments.state.schedules import Freeze, Schedule
 from raftchaos.experiments.state.tasks import Task
 
 MAGIC: Final = "raftchaos-state"
-VERSION: Final = 17
+VERSION: Final = 18
 """The format version of snapshots; see `raftchaos.common.records.formats` for when to increment it."""
 
 _Counts = dict[str, Count]

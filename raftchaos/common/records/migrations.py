@@ -90,9 +90,26 @@ def _drop_scans_from_16(snapshot: list[Any]) -> None:
     ]
 
 
+def _commands_from_17(envelope: list[Any]) -> list[Any]:
+    """Migrate a command of 0.4.0. The fields that were added since then have defaults."""
+    _version, *content = envelope
+    return [18, *content]
+
+
+def _snapshot_from_17(snapshot: list[Any]) -> list[Any]:
+    """Migrate the state of 0.4.0. The fields that were added since then have defaults."""
+    magic, _version, *content = snapshot
+    return [magic, 18, *content]
+
+
 MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     ("backup", 16): _unchanged,
     ("snapshot", 16): lambda data: _rewrite(data, _snapshot_from_16),
+    ("backup", 17): _unchanged,
+    ("commands", 17): lambda data: _rewrite(data, _commands_from_17),
+    ("data-directory", 16): _unchanged,
+    ("snapshot", 17): lambda data: _rewrite(data, _snapshot_from_17),
+    ("task-report", 18): _unchanged,
 }
 """The migrations, by the name of the format and the version that they read. Of 0.3.0, only backups can be read."""
 

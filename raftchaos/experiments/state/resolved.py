@@ -165,6 +165,11 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """The nodes that ran all `services` at submission, among which the targets are chosen. None if it names none."""
     cell: CellDefinition | None = None
     """The cell of the dependency matrix that gets the result, if any."""
+    secrets: Mapping[str, str | None] = field(default_factory=dict)
+    """The secret values that were inserted into the experiment, by the name of their environment variable.
+
+    None stands for a value that has been removed. `$NAME` is then in its place, and the experiment cannot run.
+    """
 
     def __post_init__(self) -> None:
         if not is_plain(self.variables, limits.MAX_DOCUMENT_DEPTH):
