@@ -26,7 +26,7 @@ from raftchaos.cli.local_peer import ensure_peer
 from raftchaos.cli.options import client_options, duration_seconds
 from raftchaos.cli.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
 from raftchaos.cli.views.output import escape, print_note, quoted_command, sanitize, show
-from raftchaos.common.errors import RaftchaosError, Refused, UsageError
+from raftchaos.common.errors import Conflict, RaftchaosError, Refused, UsageError
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -75,6 +75,7 @@ With several tasks, the command returns the worst of their codes.
     metavar="NAME",
     help="With --resume: a service that the run has left broken works again. May be given several times.",
 )
+@click.option("--replace", is_flag=True, help="Let a schedule replace a different one of the same name.")
 @click.option("--dry-run", is_flag=True, help="Only show which nodes and runs would be affected.")
 @client_options
 def command(
@@ -88,6 +89,7 @@ def command(
     parallel: bool,
     resume: bool,
     repaired: tuple[str, ...],
+    replace: bool,
     dry_run: bool,
     peers: str,
     output: str,
@@ -139,7 +141,9 @@ def command(
                 f"{name} has a schedule, so it does not run now, and there is nothing to wait for",
                 hint=f"leave out --wait and --report; then `raftchaos schedule trigger {name}` runs it now",
             )
-        schedules = call_peer(peers, lambda client: _save_schedules(client, scheduled_experiments, documents))
+        schedules = call_peer(
+            peers, lambda client: _save_schedules(client, scheduled_experiments, documents, may_replace=replace)
+        )
         if not experiments:
             show(
                 output, {"schedules": schedules}, *(part for schedule in schedules for part in schedule_parts(schedule))
@@ -299,12 +303,23 @@ def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], pee
 
 
 async def _save_schedules(
-    client: Client, experiments: Sequence[Document], documents: Sequence[Document]
+    client: Client, experiments: Sequence[Document], documents: Sequence[Document], *, may_replace: bool
 ) -> list[ScheduleView]:
-    return [
-        await client.save_schedule(experiment.source_data, scenarios=scenarios_of(experiment, documents))
-        for experiment in experiments
-    ]
+    schedules = []
+    for experiment in experiments:
+        scenarios = scenarios_of(experiment, documents)
+        try:
+            schedules.append(
+                await client.save_schedule(experiment.source_data, scenarios=scenarios, may_replace=may_replace)
+            )
+        except Conflict as error:
+            if "schedule" in error.details:
+                error.hint = (
+                    f"`raftchaos schedule show {experiment.name}` shows it; give the experiment in "
+                    f"{experiment.origin.file} another name, or add --replace"
+                )
+            raise
+    return schedules
 
 
 async def _submit_without_waiting(

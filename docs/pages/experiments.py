@@ -135,6 +135,8 @@ spec:
         "time, even if the leader changes. `raftchaos schedule` lists, suspends and deletes schedules; "
         "`raftchaos freeze` sets periods in which nothing starts. A daily experiment runs exactly once even on days "
         'when the clocks change. `schedule: "0 2 * * *"` is short for `{cron: "0 2 * * *"}`.\n\n'
+        "A schedule has the name of its experiment. To change it, use `raftchaos run FILE --replace`. Without that "
+        "option, a different schedule of the same name is refused.\n\n"
         'A run is skipped while a target node has an ["Act now" warning](analytics.md#insights), and '
         "`raftchaos schedule show` gives the warning. If the node's warnings are unknown or out of date, or the "
         "previous task has only just ended, the run first waits for up to 90 s. `raftchaos schedule trigger` runs "

@@ -71,7 +71,7 @@ class ScheduleReconciler:
                 impersonation = await self._authorizer.authorize_start(resource.manifest, experiment, scenarios)
                 experiment["metadata"]["name"] = resource.schedule_name
                 schedule = await self._client.save_schedule(
-                    experiment, scenarios=scenarios, impersonation=impersonation
+                    experiment, scenarios=scenarios, impersonation=impersonation, may_replace=True
                 )
         except (InvalidDocument, Refused, UsageError) as error:
             refusal = format_refusal(error)

@@ -30,20 +30,21 @@ class ScheduleCalls(ClientBase):
         *,
         scenarios: Sequence[Mapping[str, Any]] = (),
         impersonation: Impersonation | None = None,
+        may_replace: bool = False,
     ) -> ScheduleView:
-        """Create or replace the schedule that a document defines.
+        """Save the schedule that a document defines.
 
         Args:
             document: A parsed `ChaosOrchestration` document, which describes an experiment.
             scenarios: The parsed `ChaosScenario` documents that `document` refers to.
             impersonation: The user on whose behalf the caller saves the schedule.
+            may_replace: Whether it replaces a different schedule of the same name, instead of raising Conflict.
         """
         from raftchaos.cluster.messages.schedules import ScheduleView
-        from raftchaos.experiments.results.tasks import PreviewBody
+        from raftchaos.experiments.results.tasks import ScheduleBody
 
-        return await self._post_document(
-            "/schedules", ScheduleView, PreviewBody(document, list(scenarios), impersonation)
-        )
+        body = ScheduleBody(document, list(scenarios), impersonation, may_replace=may_replace)
+        return await self._post_document("/schedules", ScheduleView, body)
 
     async def schedules(self) -> tuple[ScheduleView, ...]:
         """Return all schedules, sorted by name."""

@@ -14,7 +14,7 @@ from msgspec import Meta, field
 from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.runs import RunStatus
-from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Reason
+from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Reason
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceResult
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
@@ -56,6 +56,13 @@ class PreviewBody(ApiRequestBody, frozen=True):
 
     This grants no rights: both the caller and the user must be authorized.
     """
+
+
+class ScheduleBody(PreviewBody, frozen=True):
+    """A request to save the schedule of an experiment."""
+
+    may_replace: Flag = False
+    """Whether the schedule replaces a different one of the same name. Otherwise, that is a conflict."""
 
 
 class CheckBody(ApiRequestBody, frozen=True):

@@ -167,7 +167,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("POST", "/tasks/{id}/resume", Role.OPERATOR, mutations.resume_task, tasks.TaskView),
     _api("POST", "/tasks/{id}/approve", Role.OPERATOR, mutations.approve, tasks.TaskView),
     _api("GET", "/schedules", Role.VIEWER, schedules.schedules, schedule_types.Schedules, query=_CONSISTENCY_QUERY),
-    _api("POST", "/schedules", Role.OPERATOR, schedules.save, schedule_types.ScheduleView, body=tasks.PreviewBody),
+    _api("POST", "/schedules", Role.OPERATOR, schedules.save, schedule_types.ScheduleView, body=tasks.ScheduleBody),
     _api(
         "GET",
         "/schedules/{name}",

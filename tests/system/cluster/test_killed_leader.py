@@ -134,7 +134,9 @@ def test_a_firing(failover: Failover, hook: HeldHook) -> None:
             at = datetime.fromtimestamp(time.time() + 1, UTC).isoformat()
             fields = {"schedule": {"at": at}, "concurrencyPolicy": "Replace", **spec}
             document = orchestration("parallel", [step("one", seconds)], {"names": [node.name]}, **fields)
-            saved: dict[str, Any] = failover.follower.post("/api/v1/schedules", {"document": document})
+            saved: dict[str, Any] = failover.follower.post(
+                "/api/v1/schedules", {"document": document, "mayReplace": True}
+            )
             return saved if saved["upcomingMs"] else None  # A busy machine may have missed that second.
 
         saved_schedule: dict[str, Any] = wait_until(save, 10, "it will be due")

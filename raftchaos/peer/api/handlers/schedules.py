@@ -27,10 +27,10 @@ from raftchaos.cluster.messages.schedules import (
 from raftchaos.cluster.state_machine.commands import AddFreeze, DropFreeze, DropSchedule, SaveSchedule, SuspendSchedule
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.task_summary import decode_summary
-from raftchaos.common.errors import NotFound, UsageError
+from raftchaos.common.errors import Conflict, NotFound, UsageError
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.schema.api_body import EmptyBody
-from raftchaos.experiments.results.tasks import PreviewBody
+from raftchaos.experiments.results.tasks import ScheduleBody
 from raftchaos.experiments.spec.cron import next_due_ms
 from raftchaos.experiments.state.schedules import Freeze, Schedule, ScheduleTiming
 from raftchaos.peer.api.context import Context, await_write, json_response, read_state
@@ -57,13 +57,16 @@ async def schedule(context: Context, request: web.Request) -> web.StreamResponse
 
 
 async def save(context: Context, request: web.Request) -> web.StreamResponse:
-    """Create or replace a schedule."""
-    body = await parse_body(request, PreviewBody)
+    """Create a schedule. It replaces a different one of the same name only with `mayReplace`."""
+    body = await parse_body(request, ScheduleBody)
     _, new_schedule = await resolve_submission(context, body)
     if new_schedule is None:
         raise UsageError("the document has no schedule", hint="to run it now, send it to POST /tasks")
     # This only reports a wrong name early. Each firing looks the objectives up again.
     await look_up_objectives(context, new_schedule.orchestration)
+    if not body.may_replace:
+        await await_write(context, context.services.read_barrier())
+        _check_name_is_free(context.services.state.schedules.get(new_schedule.name), new_schedule)
     new_schedule = replace(
         new_schedule, next_due_ms=next_due_ms(new_schedule.timing, context.now_ms(), new_schedule.name)
     )
@@ -134,6 +137,16 @@ async def _set_suspended(context: Context, request: web.Request, suspended: bool
     return json_response(
         replace(_schedule_view(state.schedules[stored_schedule.name], state), **context.envelope_after_write)
     )
+
+
+def _check_name_is_free(existing: Schedule | None, new: Schedule) -> None:
+    if existing is not None and existing.digest != new.digest:
+        owner = f", which {existing.saved_by} has saved" if existing.saved_by else ""
+        raise Conflict(
+            f"there is already a different schedule named {new.name}{owner}",
+            hint="give the experiment another name, or replace that schedule",
+            details={"schedule": new.name},
+        )
 
 
 def _find_schedule(schedules_by_name: dict[str, Schedule], request: web.Request) -> Schedule:

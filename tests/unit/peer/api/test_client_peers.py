@@ -15,6 +15,7 @@ from raftchaos.cluster.client import Client, Credentials, new_task_id
 from raftchaos.common.errors import (
     ApiServerFailed,
     Busy,
+    Conflict,
     NoQuorum,
     OutcomeUnknown,
     RaftchaosError,
@@ -85,7 +86,24 @@ async def test_a_start_time_in_the_past_is_refused_only_for_a_new_schedule(
         await served.client.save_schedule(in_the_past)
     in_the_future = {**document, "spec": {**document["spec"], "schedule": {"at": "2999-01-31T14:30"}}}
     await served.client.save_schedule(in_the_future)
-    assert (await served.client.save_schedule(in_the_past)).upcoming_ms == ()
+    assert (await served.client.save_schedule(in_the_past, may_replace=True)).upcoming_ms == ()
+
+
+async def test_a_schedule_replaces_a_different_one_of_its_name_only_on_request(
+    served: ServedPeers, document: Document
+) -> None:
+    nightly = {**document, "spec": {**document["spec"], "schedule": "0 2 * * *"}}
+    weekly = {**document, "spec": {**document["spec"], "schedule": "0 2 * * 1"}}
+    first = await served.client.save_schedule(nightly)
+    assert (await served.client.save_schedule(nightly)).digest == first.digest
+
+    with pytest.raises(Conflict, match="already a different schedule named slow-payments") as caught:
+        await served.client.save_schedule(weekly)
+    assert caught.value.details == {"schedule": "slow-payments"}
+    assert [schedule.when for schedule in await served.client.schedules()] == ["0 2 * * *"]
+
+    await served.client.save_schedule(weekly, may_replace=True)
+    assert [schedule.when for schedule in await served.client.schedules()] == ["0 2 * * 1"]
 
 
 async def test_an_error_of_the_kubernetes_api_reaches_the_client(
