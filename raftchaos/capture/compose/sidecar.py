@@ -24,6 +24,7 @@ from raftchaos.common.network.nat import (
     accept,
     destination_before_nat,
     divert_to,
+    lease_guard,
     new_connections,
     own_connections,
     record_in,
@@ -127,8 +128,9 @@ class Sidecar:
 
     def _write_rules(self) -> None:
         refusals = [_connections_to(*address) + divert_to(_CLOSED_PORT) for address in (*self._refused, *self._closed)]
-        recording = _recording(new_connections(LIVE_SET))
-        self._table.replace_rules([own_connections() + accept(), *refusals, *self._capture_rules, *recording])
+        recording = _recording(new_connections())
+        guards = [lease_guard(LIVE_SET), own_connections() + accept()]
+        self._table.replace_rules([*guards, *refusals, *self._capture_rules, *recording])
 
     async def accepts(self, host: str, port: int) -> bool:
         """Return whether a destination accepts a connection. If it refuses, so does the sidecar until that changes."""
@@ -181,7 +183,7 @@ def _read_listening_ports() -> list[int]:
 
 
 def _connections_to(network: str, port: int = 0) -> Rule:
-    rule = new_connections(LIVE_SET) + to_network(network)
+    rule = new_connections() + to_network(network)
     return rule + to_port(port) if port else rule
 
 
@@ -193,7 +195,8 @@ def check_kernel() -> None:
     """Exit with `KERNEL_UNSUITABLE_EXIT_CODE` unless the kernel accepts each kind of rule."""
     try:
         match = _connections_to("192.0.2.0/24", _CLOSED_PORT)
-        CaptureTable(LEASE_SECONDS).replace_rules([*_recording(match), match + divert_to(_CLOSED_PORT)])
+        rules = [lease_guard(LIVE_SET), *_recording(match), match + divert_to(_CLOSED_PORT)]
+        CaptureTable(LEASE_SECONDS).replace_rules(rules)
     except OSError as error:
         sys.stderr.write(f"{error.strerror}\n")
         sys.exit(KERNEL_UNSUITABLE_EXIT_CODE)

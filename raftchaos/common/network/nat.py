@@ -37,12 +37,13 @@ _SYN: Final = 0x02
 _ACK: Final = 0x10
 _INTERFACE_NAME_BYTES: Final = 16
 _NF_ACCEPT: Final = 1
+_NFT_LOOKUP_F_INV: Final = 1
 _ATTRIBUTE_NAMES: Final = {
     "bitwise": ("sreg", "dreg", "len", "mask", "xor"),
     "cmp": ("sreg", "op", "data"),
     "dynset": ("set_name", "set_id", "op", "sreg_key"),
     "immediate": ("dreg", "data"),
-    "lookup": ("set", "sreg"),
+    "lookup": ("set", "sreg", "dreg", "set_id", "flags"),
     "meta": ("dreg", "key"),
     "payload": ("dreg", "base", "offset", "len"),
     "redir": ("reg_proto_min",),
@@ -64,17 +65,31 @@ class Rule:
         return Rule(f"{self.text} {other.text}", self.expressions + other.expressions)
 
 
-def new_connections(live_set: str) -> Rule:
-    """Match new TCP connections to other hosts, until the elements of the set that holds the lease expire.
+def accept_unless_in(meta_key: str, set_name: str) -> Rule:
+    """Return a whole rule that skips the later ones, unless a packet's "nfproto" or "l4proto" is in a set.
+
+    Such a lookup must have a rule to itself. After it, nft 1.1.2 and later take the protocol for unknown, and refuse
+    any field of IP or TCP. A mask would hide the lookup from them, but a saved ruleset would not load, because
+    `nft list` omits the mask.
+    """
+    is_missing = _expression("lookup", set=set_name, sreg=_REGISTER, flags=_NFT_LOOKUP_F_INV)
+    return Rule(f"meta {meta_key} != @{set_name}", (_meta(meta_key), is_missing)) + accept()
+
+
+def lease_guard(live_set: str) -> Rule:
+    """Return the rule that skips the later ones once the elements of the set that holds the lease have expired."""
+    return accept_unless_in("nfproto", live_set)
+
+
+def new_connections() -> Rule:
+    """Match new TCP connections to other hosts.
 
     Only SYN packets match. If connection tracking was off until now, the kernel would take older connections for new.
     """
-    is_live = (_meta("nfproto"), _expression("lookup", set=live_set, sreg=_REGISTER))
     is_outbound = (_meta("oifname"), _equals(b"lo".ljust(_INTERFACE_NAME_BYTES, b"\0"), is_negated=True))
     is_tcp = (_meta("l4proto"), _equals(bytes([socket.IPPROTO_TCP])))
     is_syn = (_payload(_TRANSPORT_HEADER, _TCP_FLAGS_OFFSET, 1), _mask(bytes([_SYN | _ACK])), _equals(bytes([_SYN])))
-    text = f'meta nfproto @{live_set} oifname != "lo" tcp flags & (syn | ack) == syn'
-    return Rule(text, (*is_live, *is_outbound, *is_tcp, *is_syn))
+    return Rule('oifname != "lo" tcp flags & (syn | ack) == syn', (*is_outbound, *is_tcp, *is_syn))
 
 
 def own_connections() -> Rule:

@@ -168,10 +168,8 @@ class PodRedirector:
             ruleset.format_comment(key, self._fault_type), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
         )
         proxy_port = pod_port.proxy_port
-        live_set = builder.qualified_name("live")
-        statement = f'meta nfproto @{live_set} iifname != "lo" tcp dport {pod_port.port} tproxy to :{proxy_port}'
-        # The chain `turn` holds the redirect rule. It matches only until the elements of `live_set` expire.
-        builder.add_chain("turn", [statement], base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
+        rules = [builder.lease_guard(), f'iifname != "lo" tcp dport {pod_port.port} tproxy to :{proxy_port}']
+        builder.add_chain("turn", rules, base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
         (problem,) = await run_blocking(install_rules, [(pod_port.netns, builder.render())], self._host.inherited_fds)
         if problem is not None:
             raise InjectionFailed(f"the connections of {target} cannot be redirected to a proxy: {problem}")

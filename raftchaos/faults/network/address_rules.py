@@ -47,28 +47,28 @@ def render_moves(table: str, name: str, owner: SocketOwner | None, moves: Moves)
     It must follow the script of `ruleset.render_rules` for the injection `name`, whose lease and counter it uses.
     """
     builder = NftScriptBuilder(table, name)
-    is_live = f"meta nfproto @{builder.qualified_name('live')}"
+    guard = builder.lease_guard()
 
     # The kernel knows the owner only of outgoing packets, so a response is recognized by the port of its query.
     ports = builder.add_set("asking_ports", _ASKING_PORTS, ())
-    is_query = f"{is_live} udp dport {DNS_PORT}"
+    is_query = f"udp dport {DNS_PORT}"
     own_senders = selection_rules.sender_conditions(builder, owner)
     recording = [f"{is_query} delete {ports} {{ udp sport }}"]  # Another program may have had the port.
     recording += [f"{is_query} {is_own} update {ports} {{ udp sport }}" for is_own in own_senders]
-    builder.add_chain("queries", recording, base_chain_spec("filter", "output", EARLY_PRIORITY))
+    builder.add_chain("queries", [guard, *recording], base_chain_spec("filter", "output", EARLY_PRIORITY))
 
     addresses_chain = builder.add_chain("addresses", list(_address_rules(moves, builder.qualified_name(INCOMING))))
     ttl_chain = builder.add_chain("ttls", list(_ttl_rules(moves)))
-    is_response = f"{is_live} udp sport {DNS_PORT} udp dport {ports}"
+    is_response = f"udp sport {DNS_PORT} udp dport {ports}"
     # A new TTL changes the checksum, which only IPv4 can do without.
     rewriting = [f"{is_response} jump {addresses_chain}", f"{is_response} meta nfproto ipv4 jump {ttl_chain}"]
-    builder.add_chain("responses", rewriting, base_chain_spec("filter", "input", LATE_PRIORITY))
+    builder.add_chain("responses", [guard, *rewriting], base_chain_spec("filter", "input", LATE_PRIORITY))
 
     translations = []
     for old, new in moves.items():
         keyword = KEYWORD_BY_IP_VERSION[old.version]
-        translations.append(f"{is_live} {keyword} daddr {new} dnat {keyword} to {old}")
-    builder.add_chain("translate", translations, base_chain_spec("nat", "output", _NAT_PRIORITY))
+        translations.append(f"{keyword} daddr {new} dnat {keyword} to {old}")
+    builder.add_chain("translate", [guard, *translations], base_chain_spec("nat", "output", _NAT_PRIORITY))
     return builder.render()
 
 

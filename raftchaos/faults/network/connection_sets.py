@@ -24,17 +24,17 @@ def matching_rules(
     builder: NftScriptBuilder, connections: Collection[Connection], statement: str, *, is_outgoing: bool
 ) -> list[str]:
     """Add the sets, and return the rules that apply `statement` to the packets of the connections in one direction."""
-    is_live = f"meta nfproto @{builder.qualified_name('live')}"
-    rules = []
+    forgetting_rules = []
+    applying_rules = []
     for version, family in KEYWORD_BY_IP_VERSION.items():
         set_name = _add_set(builder, version, connections, room=1)
         source = f"{family} saddr . tcp sport"
         destination = f"{family} daddr . tcp dport"
         key = f"{source} . {destination}" if is_outgoing else f"{destination} . {source}"
-        # A new connection may get the port of one that has ended.
-        rules.append(f"tcp flags & (syn | ack) == syn delete {set_name} {{ {key} }}")
-        rules.append(f"{is_live} {key} {set_name} {statement}")
-    return rules
+        # A new connection may get the port of one that has ended. The reaper reads the sets after the lease.
+        forgetting_rules.append(f"tcp flags & (syn | ack) == syn delete {set_name} {{ {key} }}")
+        applying_rules.append(f"{key} {set_name} {statement}")
+    return [*forgetting_rules, builder.lease_guard(), *applying_rules]
 
 
 def recording_rules(builder: NftScriptBuilder) -> list[str]:

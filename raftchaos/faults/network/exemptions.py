@@ -123,9 +123,9 @@ def _track_scrapes(builder: NftScriptBuilder, scrapes: Scrapes) -> list[str]:
         rules += [f"meta nfproto ipv{version} {condition} update {element} accept" for condition in is_scrape]
         rules += [f"meta nfproto ipv{version} {condition} delete {element}" for condition in is_other_use]
         conditions += _either_end(family, clients)
-    track = f"meta nfproto @{builder.qualified_name('live')} goto {builder.add_chain('track_scrapes', rules)}"
+    track = [builder.lease_guard(), f"goto {builder.add_chain('track_scrapes', rules)}"]
     for hook in ("prerouting", "output"):
-        builder.add_chain(f"scrapes_{hook}", [track], base_chain_spec("filter", hook, _SCRAPE_PRIORITY))
+        builder.add_chain(f"scrapes_{hook}", track, base_chain_spec("filter", hook, _SCRAPE_PRIORITY))
     return conditions
 
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from raftchaos.common.network import nat
+
 KEYWORD_BY_IP_VERSION: Final = {4: "ip", 6: "ip6"}
 """The name by which a rule refers to the header of each version of IP."""
 
@@ -27,11 +29,20 @@ class NftScriptBuilder:
     def add_live_set(self, comment: str, timeout: float) -> None:
         """Add the `live` set, whose elements expire after `timeout` seconds.
 
-        The injection's rules check this set first, so they stop matching packets when the elements expire.
+        The rules that follow `lease_guard` stop matching packets when the elements expire.
         """
         milliseconds = max(1, int(timeout * 1000))
         definition = f'typeof meta nfproto; flags timeout; comment "{comment}"'
         self.add_set("live", definition, [f"{family} timeout {milliseconds}ms" for family in ("ipv4", "ipv6")])
+
+    def lease_guard(self) -> str:
+        """Return the rule that must precede a fault's rules in a base chain. It ends the chain once `live` is empty."""
+        return nat.lease_guard(self.qualified_name("live")).text
+
+    def protocol_guard(self, name: str, protocols: Sequence[str]) -> str:
+        """Add a shared set of transport protocols, and return the rule that ends a base chain for all others."""
+        self.add_set(name, "type inet_proto", protocols, shared=True)
+        return nat.accept_unless_in("l4proto", name).text
 
     def add_set(self, name: str, definition: str, elements: Sequence[str], *, shared: bool = False) -> str:
         """Add a set, and return the expression by which rules refer to it. A `shared` set's name gets no prefix."""

@@ -4,8 +4,8 @@ An *injection* is one fault on one target. Its *key* identifies the fault within
 
 A peer has one table of the inet family per network namespace. Each injection has these objects in that table:
 
-- The set `live` holds the elements ipv4 and ipv6, which expire when the lease ends. A packet matches only if its
-  address family is in this set, so the kernel ends the fault by itself.
+- The set `live` holds the elements ipv4 and ipv6, which expire when the lease ends. A packet leaves a base chain
+  early unless its address family is in this set, so the kernel ends the fault by itself.
 - Base chains match outgoing packets in the output and forward hooks, and incoming packets in the input and forward
   hooks. A base chain applies the action directly, or passes the packet with `goto` to a chain that applies it. A `goto`
   does not return, so each base chain handles a packet only once.
@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import hashlib
 import ipaddress
-import itertools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -384,14 +383,20 @@ def _action_statement(builder: NftScriptBuilder, name: str, statements: Sequence
 
 def _fault_rules(builder: NftScriptBuilder, packet_match: PacketMatch, direction: str, statement: str) -> list[str]:
     """Return the rules of `_matching_rules` for each of the match's payloads and probed servers."""
+    if packet_match.connections is not None:
+        is_outgoing = direction == OUTGOING
+        return connection_sets.matching_rules(builder, packet_match.connections, statement, is_outgoing=is_outgoing)
     matches = [packet_match]
     for address, port in packet_match.probed_servers:
         hosts = (ipaddress.ip_network(address),)
         matches.append(PacketMatch("lo", packet_match.protocol, ports=((port, port),), hosts=hosts))
     statements = [f"{payload} {statement}" for payload in packet_match.payloads] or [statement]
-    rules = []
-    for alternative, ending in itertools.product(matches, statements):
-        rules += _matching_rules(builder, alternative, direction, ending)
+    rules = [builder.lease_guard()]
+    for alternative in matches:
+        # A guard also holds for all later alternatives, which have the same protocol and a port.
+        rules += [guard for guard in _protocol_guards(builder, alternative) if guard not in rules]
+        for ending in statements:
+            rules += _matching_rules(builder, alternative, direction, ending)
     return rules
 
 
@@ -401,15 +406,14 @@ def _matching_rules(builder: NftScriptBuilder, packet_match: PacketMatch, direct
     If the match is restricted to certain hosts, there is one rule per address family. Otherwise there is a single rule.
     """
     is_outgoing = direction == OUTGOING
-    if packet_match.connections is not None:
-        return connection_sets.matching_rules(builder, packet_match.connections, statement, is_outgoing=is_outgoing)
-    conditions = [f"meta nfproto @{builder.qualified_name('live')}"]
+    conditions = []
     interface_field = "oifname" if is_outgoing else "iifname"
     if packet_match.interface is not None:
         conditions.append(f'{interface_field} "{packet_match.interface}"')
     elif packet_match.hosts is None and packet_match.traffic is None and not packet_match.loopback:
         conditions.append(f'{interface_field} != "lo"')
-    conditions += _protocol_conditions(builder, packet_match)
+    if packet_match.protocol in ("tcp", "udp"):
+        conditions.append(f"meta l4proto {packet_match.protocol}")
     local_field, remote_field = ("sport", "dport") if is_outgoing else ("dport", "sport")
     for port_field, name, ports in (
         (remote_field, "ports", packet_match.ports),
@@ -450,14 +454,13 @@ def _add_hosts_set(builder: NftScriptBuilder, version: int, hosts: Iterable[Netw
     return builder.add_set(f"hosts{version}", f"type ipv{version}_addr; flags interval; auto-merge", elements)
 
 
-def _protocol_conditions(builder: NftScriptBuilder, packet_match: PacketMatch) -> list[str]:
+def _protocol_guards(builder: NftScriptBuilder, packet_match: PacketMatch) -> list[str]:
+    """Return the rule that lets other protocols leave the chain, if the match stands for several protocols."""
     if packet_match.protocol == "icmp":
         # nft knows the name `icmpv6` itself, whereas `ipv6-icmp` needs /etc/protocols, which small images lack.
-        return [f"meta l4proto {builder.add_set('any_icmp', 'type inet_proto', ['icmp', 'icmpv6'], shared=True)}"]
-    if packet_match.protocol:
-        return [f"meta l4proto {packet_match.protocol}"]
-    if packet_match.ports or packet_match.local_ports:
-        return [f"meta l4proto {builder.add_set('with_ports', 'type inet_proto', ['tcp', 'udp'], shared=True)}"]
+        return [builder.protocol_guard("any_icmp", ["icmp", "icmpv6"])]
+    if packet_match.protocol is None and (packet_match.ports or packet_match.local_ports):
+        return [builder.protocol_guard("with_ports", ["tcp", "udp"])]
     return []
 
 

@@ -87,19 +87,18 @@ def install_rules(
     table = _new_table_name()
     builder = NftScriptBuilder(table, _OBJECT_PREFIX)
     builder.add_live_set(ruleset.format_comment(plan.name, _OBJECT_PREFIX), limits.LEASE_SECONDS)
-    live_set = builder.qualified_name("live")
     if plan.tls_host is None:
         # Only SYN packets match. If connection tracking was off until now, older connections would look new.
-        is_new = f"meta nfproto @{live_set} {_IS_UNMARKED} tcp flags & (syn | ack) == syn"
+        is_new = f"{_IS_UNMARKED} tcp flags & (syn | ack) == syn"
         conditions = [f"{is_new} {condition}" for condition in outgoing_conditions(builder, plan.traffic)]
         priority = _PRIORITY_BEFORE_NAT
     else:
-        is_call = rule_parts.new_connections(live_set) + rule_parts.to_port(plan.tls_host.port)
+        is_call = rule_parts.new_connections() + rule_parts.to_port(plan.tls_host.port)
         conditions = [f"{is_call.text} {_IS_UNMARKED}"]
         priority = NAT_PRIORITY
     statements = [f"meta nfproto ipv{version} meta l4proto tcp redirect to :{port}" for version, port in ports.items()]
     to_proxy = builder.add_chain("to_proxy", statements)
-    rules = sparing_rules(builder, plan.traffic)
+    rules = [builder.lease_guard(), *sparing_rules(builder, plan.traffic)]
     rules += [f"{condition} goto {to_proxy}" for condition in conditions]
     builder.add_chain("output", rules, base_chain_spec("nat", "output", priority))
     renewal = nftables.encode_renewal(table, _OBJECT_PREFIX, limits.LEASE_SECONDS)

@@ -64,15 +64,14 @@ def record_connections(builder: NftScriptBuilder, traffic: Traffic) -> None:
     owner = traffic.client.owner or traffic.client.spared
     if owner is None or not owner.uids:
         return
-    is_live = f"meta nfproto @{builder.qualified_name('live')}"
-    rules = []
+    rules = [builder.lease_guard()]
     for version in KEYWORD_BY_IP_VERSION:
         element = (
             f"{connection_set(builder, version)} {{ {source_endpoint(version)} . {destination_endpoint(version)} }}"
         )
         # Another program may reuse the port of a connection that has ended.
-        rules.append(f"{is_live} tcp flags & syn == syn delete {element}")
-        rules.append(f"{is_live} {_user_condition(builder, owner)} update {element}")
+        rules.append(f"tcp flags & syn == syn delete {element}")
+        rules.append(f"{_user_condition(builder, owner)} update {element}")
     builder.add_chain("record", rules, base_chain_spec("filter", "output", _RECORDING_PRIORITY))
 
 

@@ -33,6 +33,7 @@ from raftchaos.faults.network.ruleset import (
 
 EPHEMERAL = (32_768, 60_999)
 CLUSTER = [(ipaddress.ip_address("192.0.2.7"), 7480), (ipaddress.ip_address("2001:db8::7"), 7481)]
+LEASE_GUARD = "meta nfproto != @u.live accept"
 SINGLE_HOST = (ipaddress.ip_network("198.51.100.7"),)
 
 
@@ -50,10 +51,9 @@ def chain_rules(traffic: PacketMatch, chain: str) -> list[str]:
 def test_rules_live_as_long_as_the_lease() -> None:
     lines = render_ruleset(PacketMatch(ports=((80, 80),))).splitlines()
     assert "add element inet t u.live { ipv4 timeout 2987ms, ipv6 timeout 2987ms }" in lines
-    hooked = [line.split()[4] for line in lines if " hook " in line]
-    rules = [line for line in lines if line.startswith("add rule") and line.split()[4] in hooked]
-    assert len(rules) == 5
-    assert all(" meta nfproto @u.live " in line for line in rules if " swallow " not in line)
+    hooked = {line.split()[4].removeprefix("u.") for line in lines if " hook " in line} - {"swallow"}
+    assert len(hooked) == 4
+    assert {chain_rules(PacketMatch(ports=((80, 80),)), chain)[0] for chain in hooked} == {LEASE_GUARD}
 
 
 def test_existing_sets_and_chains_are_flushed() -> None:
@@ -72,20 +72,25 @@ def test_lease_ends_in_the_same_second_are_renewed_at_the_same_time() -> None:
 def test_remote_and_local_ports_are_matched() -> None:
     remote = PacketMatch(ports=((80, 80), (90, 99), (95, 120)))
     assert chain_rules(remote, "output") == [
-        'meta nfproto @u.live oifname != "lo" meta l4proto @with_ports th dport @u.ports counter name u.outgoing '
-        "meta mark set 1918985844 notrack goto away"
+        LEASE_GUARD,
+        "meta l4proto != @with_ports accept",
+        'oifname != "lo" th dport @u.ports counter name u.outgoing meta mark set 1918985844 notrack goto away',
     ]
     assert chain_rules(remote, "input") == [
-        'meta nfproto @u.live iifname != "lo" meta l4proto @with_ports th sport @u.ports counter name u.incoming drop'
+        LEASE_GUARD,
+        "meta l4proto != @with_ports accept",
+        'iifname != "lo" th sport @u.ports counter name u.incoming drop',
     ]
     assert "add element inet t u.ports { 80, 90-120 }" in render_ruleset(remote)
     local = PacketMatch(local_ports=((80, 80),), protocol="tcp", interface="eth0")
     assert chain_rules(local, "output") == [
-        'meta nfproto @u.live oifname "eth0" meta l4proto tcp th sport 80 counter name u.outgoing '
-        "meta mark set 1918985844 notrack goto away"
+        LEASE_GUARD,
+        'oifname "eth0" meta l4proto tcp th sport 80 counter name u.outgoing '
+        "meta mark set 1918985844 notrack goto away",
     ]
     assert chain_rules(local, "forward_in") == [
-        'meta nfproto @u.live iifname "eth0" meta l4proto tcp th dport 80 counter name u.incoming drop'
+        LEASE_GUARD,
+        'iifname "eth0" meta l4proto tcp th dport 80 counter name u.incoming drop',
     ]
 
 
@@ -93,8 +98,10 @@ def test_hosts_have_a_rule_for_each_family_and_may_be_on_loopback() -> None:
     networks = (ipaddress.ip_network("10.0.0.0/8"), ipaddress.ip_network("fd00::/8"))
     traffic = PacketMatch(hosts=networks, protocol="icmp")
     assert chain_rules(traffic, "input") == [
-        "meta nfproto @u.live meta l4proto @any_icmp ip saddr @u.hosts4 counter name u.incoming drop",
-        "meta nfproto @u.live meta l4proto @any_icmp ip6 saddr @u.hosts6 counter name u.incoming drop",
+        LEASE_GUARD,
+        "meta l4proto != @any_icmp accept",
+        "ip saddr @u.hosts4 counter name u.incoming drop",
+        "ip6 saddr @u.hosts6 counter name u.incoming drop",
     ]
     assert "add element inet t u.hosts4 { 10.0.0.0/8 }" in render_ruleset(traffic).splitlines()
     assert render_host_sets("t", "u", networks[:1]).splitlines() == [
@@ -108,9 +115,9 @@ def test_hosts_have_a_rule_for_each_family_and_may_be_on_loopback() -> None:
 
 
 def test_a_single_address_needs_no_set_unless_it_comes_from_a_host_name() -> None:
-    (rule,) = chain_rules(PacketMatch(hosts=SINGLE_HOST), "input")
-    assert rule == "meta nfproto @u.live ip saddr 198.51.100.7 counter name u.incoming drop"
-    assert len(chain_rules(PacketMatch(hosts=SINGLE_HOST, has_host_names=True), "input")) == 2
+    _, rule = chain_rules(PacketMatch(hosts=SINGLE_HOST), "input")
+    assert rule == "ip saddr 198.51.100.7 counter name u.incoming drop"
+    assert len(chain_rules(PacketMatch(hosts=SINGLE_HOST, has_host_names=True), "input")[1:]) == 2
 
 
 def test_a_one_way_fault_has_no_chains_for_the_other_direction() -> None:
