@@ -24,6 +24,7 @@ pytest_plugins = [
     "tests.support.error_budgets",
     "tests.support.halves",
     "tests.support.leaks",
+    "tests.support.network_guard",
     "tests.support.options",
     "tests.support.scan_recordings.plugin",
     "tests.support.template_coverage",

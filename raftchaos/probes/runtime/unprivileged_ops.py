@@ -55,11 +55,9 @@ def start_connect(host: str, port: int, policy: ProbePolicy) -> ConnectingSocket
         OSError: The attempt failed immediately.
     """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    _refuse_link_local(host, policy)  # The refusal must not depend on whether the host has a route to the address.
     destination = true_destination(host, port)
-    if not policy.allow_link_local and is_link_local(destination[0]):
-        raise AddressBlockedError(
-            f"{destination[0]} is a link-local or metadata address; to allow it, start the peer with --probe-link-local"
-        )
+    _refuse_link_local(destination[0], policy)
     if reaches_listener(host, port, on_all_addresses(policy.blocked_ports)):
         raise AddressBlockedError(f"{port} is a port of this peer itself, which experiments may not contact")
     tcp_socket = ConnectingSocket(family, socket.SOCK_STREAM)
@@ -71,6 +69,13 @@ def start_connect(host: str, port: int, policy: ProbePolicy) -> ConnectingSocket
         tcp_socket.close()
         raise
     return tcp_socket
+
+
+def _refuse_link_local(host: str, policy: ProbePolicy) -> None:
+    if not policy.allow_link_local and is_link_local(host):
+        raise AddressBlockedError(
+            f"{host} is a link-local or metadata address; to allow it, start the peer with --probe-link-local"
+        )
 
 
 def resolve_host(host: str, port: int, family: int) -> list[tuple[int, str]]:

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.network_guard import LINK_LOCAL_ADDRESS
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration
 
 
@@ -16,10 +17,10 @@ from tests.support.processes.cluster_driver import Cluster, Shop, orchestration
         pytest.param(200, "", "failed", "'the shop answers' was failing for", marks=pytest.mark.gate),
         pytest.param(
             200,
-            "http://169.254.169.254/",
+            f"http://{LINK_LOCAL_ADDRESS}/",
             "inconclusive",
             "to allow it, start the peer with --probe-link-local",
-            marks=pytest.mark.gate,
+            marks=[pytest.mark.gate, pytest.mark.loopback_only],
         ),
     ],
 )

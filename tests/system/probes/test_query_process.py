@@ -21,10 +21,11 @@ from raftchaos.probes.metrics.queries import MAX_RESPONSE_BYTES, CounterNames, D
 from raftchaos.probes.results import probe_failures as failures
 from raftchaos.probes.runtime.query_process import MAX_OPEN_QUERIES_PER_SERVER, QueryProcess
 from tests.support.analytics.objective_peers import running_query_process
+from tests.support.network_guard import LINK_LOCAL_ADDRESS
 from tests.support.services.prometheus_server import DAY, PrometheusServer
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.servers
+pytestmark = [pytest.mark.servers, pytest.mark.loopback_only]
 
 
 @pytest.fixture(scope="module")
@@ -93,7 +94,7 @@ async def test_failures_are_typed(server: PrometheusServer, queries: QueryProces
         (at(server.url, "depth[5m]"), failures.UnsupportedResultType),
         (at(f"{server.url}/elsewhere"), failures.InvalidMonitoringResponse),
         (at(f"http://127.0.0.1:{free_port()}"), failures.MonitoringUnreachable),
-        (at("http://169.254.169.254"), failures.AddressForbidden),
+        (at(f"http://{LINK_LOCAL_ADDRESS}"), failures.AddressForbidden),
     ):
         assert isinstance(await queries.query_now(parameters, max_series=100), failure_type)
 

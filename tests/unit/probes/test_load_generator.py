@@ -34,6 +34,7 @@ from raftchaos.probes.runtime.ipc import LoadAssignment
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.load_schedule import request_due_seconds
 from raftchaos.probes.spec.resolved import ResolvedLoad
+from tests.support.network_guard import LINK_LOCAL_ADDRESS, LINK_LOCAL_HOST
 from tests.support.tls.server_certificates import write_certificate
 from tests.support.waiting import until
 
@@ -200,7 +201,7 @@ async def test_connections_of_any_protocol(service: Service) -> None:
 
 
 async def test_unsent_requests_are_not_counted_against_the_service(service: Service) -> None:
-    for target in ({"url": "http://169.254.169.254/"}, {"address": "169.254.169.254:80"}):
+    for target in ({"url": f"http://{LINK_LOCAL_ADDRESS}/"}, {"address": LINK_LOCAL_ADDRESS}):
         load = Load(**target)
         await until(lambda load=load: load.generator.unsent_counts, 60.0)
         assert not await load.end()
@@ -221,7 +222,7 @@ async def test_a_load_waits_for_the_first_lease_of_a_node_that_was_resting(servi
 
 
 async def test_a_forbidden_address_does_not_hide_the_failure_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    hosts = ("169.254.169.254", "127.0.0.1")
+    hosts = (LINK_LOCAL_HOST, "127.0.0.1")
     addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, 1)) for host in hosts]
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)
     load = Load(address="shop.example:1")

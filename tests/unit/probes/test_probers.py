@@ -60,6 +60,7 @@ from raftchaos.probes.runtime import privileged_ops
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.runner import PROBERS, ProbeRunner, create_prober, run_probe_once
 from raftchaos.probes.spec.resolved import ResolvedProbe
+from tests.support.network_guard import LINK_LOCAL_ADDRESS, LINK_LOCAL_HOST
 from tests.support.services.https_services import https_server
 from tests.support.waiting import until
 
@@ -243,17 +244,23 @@ async def test_a_slow_response_fails_with_its_duration() -> None:
 
 async def test_link_local_addresses_are_probed_only_if_the_operator_allows(monkeypatch: pytest.MonkeyPatch) -> None:
     """This holds for any name that resolves to such an address."""
-    addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("169.254.169.254", 80))]
+    addresses = [(socket.AF_INET6, socket.SOCK_STREAM, 6, "", (LINK_LOCAL_HOST, 80, 0, 0))]
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)
-    for host in ("169.254.169.254", "innocent.example"):
-        for resolved in (probe("http", {"url": f"http://{host}"}), probe("tcp", {"address": f"{host}:80"})):
+    connected_hosts = []
+
+    def connect(_: socket.socket, address: tuple[str, int]) -> None:
+        connected_hosts.append(address[0])
+        raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
+
+    monkeypatch.setattr(socket.socket, "connect", connect)
+    for address in (LINK_LOCAL_ADDRESS, "innocent.example:80"):
+        for resolved in (probe("http", {"url": f"http://{address}"}), probe("tcp", {"address": address})):
             failure = await failure_of(resolved)
             assert isinstance(failure, AddressForbidden)
             assert "probe-link-local" in failure.reason
-    policy = ProbePolicy(allow_link_local=True)
-    assert not isinstance(
-        await failure_of(probe("tcp", {"address": "a:80"}, timeout_seconds=0.1), policy), AddressForbidden
-    )
+    assert not connected_hosts
+    assert await failure_of(probe("tcp", {"address": "a:80"}), ProbePolicy(allow_link_local=True)) == ConnectRefused()
+    assert connected_hosts == [LINK_LOCAL_HOST]
 
 
 @pytest.mark.parametrize(

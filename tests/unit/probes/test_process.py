@@ -21,6 +21,7 @@ from raftchaos.probes.results.probe_failures import FileUnreadable, HelperFailed
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.supervisor import ProbeProcess
 from raftchaos.probes.spec.resolved import ResolvedProbe
+from tests.support.network_guard import LINK_LOCAL_ADDRESS
 from tests.support.services.https_services import https_server
 from tests.support.waiting import until
 
@@ -134,8 +135,9 @@ async def test_the_sandboxed_process_runs_every_type_of_probe(
                 None,
             ),
             "tcp": ("tcp", {"address": f"127.0.0.1:{plain.port}"}, {}, None),
-            "no name": ("http", {"url": "http://schön.invalid/"}, {}, "hostNotFound"),
-            "metadata": ("tcp", {"address": "169.254.169.254:80"}, {}, "addressForbidden"),
+            # The C library rejects a name that begins with a hyphen without asking a name server.
+            "no name": ("http", {"url": "http://-a.schön.invalid/"}, {}, "hostNotFound"),
+            "link-local": ("tcp", {"address": LINK_LOCAL_ADDRESS}, {}, "addressForbidden"),
             "prometheus": ("prometheus", {"url": url, "query": "up"}, {"equals": 1}, "queryRejected"),
             "alert": ("alert", {"url": url, "names": ["down"]}, {}, "queryRejected"),
             "kubernetes": ("kubernetes", {}, {}, "helperFailed"),

@@ -171,13 +171,13 @@ def test_a_link_local_address_is_closed_unless_the_operator_allows_it() -> None:
         from raftchaos.probes.probers.base import ProbePolicy
         from raftchaos.probes.runtime.unprivileged_ops import AddressBlockedError, start_connect
         with socket.create_server(("", 7480)):
-            start_connect("169.254.169.254", 7480, ProbePolicy(allow_link_local=True)).close()
+            start_connect("169.254.0.7", 7480, ProbePolicy(allow_link_local=True)).close()
             try:
-                start_connect("169.254.169.254", 7480, ProbePolicy())
+                start_connect("169.254.0.7", 7480, ProbePolicy())
             except AddressBlockedError as error:
                 print(error)
     """
-    assert "to allow it, start the peer with --probe-link-local" in printed_with_addresses(code, "169.254.169.254")
+    assert "to allow it, start the peer with --probe-link-local" in printed_with_addresses(code, "169.254.0.7")
 
 
 def printed_with_addresses(code: str, *addresses: str) -> str:
@@ -203,7 +203,15 @@ def printed_with_addresses(code: str, *addresses: str) -> str:
     return process.stdout
 
 
+@pytest.mark.root
 def test_the_same_port_of_another_machine_is_open() -> None:
-    """`192.0.2.1` is unassigned, so the connection stays pending."""
-    with contextlib.suppress(OSError):  # A machine without a network has no route to it.
-        start_connect("192.0.2.1", 7480, ProbePolicy(blocked_ports=frozenset([7480]))).close()
+    """Nobody has the address, so the connection stays pending."""
+    code = """if True:
+        import subprocess
+        from raftchaos.probes.probers.base import ProbePolicy
+        from raftchaos.probes.runtime.unprivileged_ops import start_connect
+        subprocess.run(["ip", "route", "add", "198.51.100.0/24", "dev", "lo"], check=True)
+        start_connect("198.51.100.1", 7480, ProbePolicy(blocked_ports=frozenset([7480]))).close()
+        print("open")
+    """
+    assert printed_with_addresses(code, "192.0.2.1") == "open\n"

@@ -9,6 +9,7 @@ import pytest
 
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
 from raftchaos.proxy.spec.proxy_spec import ClusterSpec
+from tests.support.network_guard import LINK_LOCAL_HOST
 
 
 async def test_a_client_is_given_the_proxy_address_that_it_can_reach(tmp_path: Path) -> None:
@@ -23,7 +24,7 @@ async def test_a_client_is_given_the_proxy_address_that_it_can_reach(tmp_path: P
 
 
 @pytest.mark.parametrize(
-    "local_host", ["localhost", "127.9.9.9", "0.0.0.0", "0x7f.1", "::ffff:127.0.0.1", "100.100.100.200"]
+    "local_host", ["localhost", "127.9.9.9", "0.0.0.0", "0x7f.1", "::ffff:127.0.0.1", LINK_LOCAL_HOST]
 )
 async def test_a_remote_server_cannot_announce_a_local_address(tmp_path: Path, local_host: str) -> None:
     cluster = ClusterPortMap(ClusterSpec("db", "0.0.0.0:7000", "0.0.0.0:7001-7002", str(tmp_path / "servers")))

@@ -38,14 +38,14 @@ from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import cgroups
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.host.network_namespaces import TwoHosts
+from tests.support.network_guard import LINK_LOCAL_ADDRESS
 from tests.support.requirements import require
 from tests.support.services import real_servers
 
-pytestmark = [pytest.mark.root, pytest.mark.servers]
+pytestmark = [pytest.mark.root, pytest.mark.servers, pytest.mark.loopback_only]
 
 SERVER_HOST, _ = TwoHosts.THERE
 SERVER: Final = f"{SERVER_HOST}:7000"
-METADATA_SERVER: Final = "169.254.169.254:80"
 POD: Final = Pod("shop", "web", "uid-1", "app", "here", (8080,))
 CLOSE: Final = "closeDatabaseConnections"
 
@@ -90,8 +90,8 @@ CASES: Final = {
     "turning off TLS without consent": Case(
         refused_by=REDIRECTS, message="offers TLS", proxy_fault="postgresql_error", server="postgres"
     ),
-    "a link-local address": Case(refused_by=NAMED_PROXY | REDIRECTS, message="link-local", server=METADATA_SERVER),
-    "a link-local address that the peer allows": Case(server=METADATA_SERVER, allows_link_local=True),
+    "a link-local address": Case(refused_by=NAMED_PROXY | REDIRECTS, message="link-local", server=LINK_LOCAL_ADDRESS),
+    "a link-local address that the peer allows": Case(server=LINK_LOCAL_ADDRESS, allows_link_local=True),
     "a node of another environment": Case(refused_by=WAYS, message="accepts only", environment="staging"),
     "a dependency in the environment": Case(server="prod-store"),
     "a dependency in another environment": Case(

@@ -20,6 +20,7 @@ from raftchaos.proxy.control.listening import listen_on
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.spec.proxy_spec import AnnouncedServers, TlsFiles
 from tests.support.fakes.fake_data_plane import FakeDataPlane
+from tests.support.network_guard import LINK_LOCAL_HOST
 from tests.support.proxy.process_driver import spare_ports
 from tests.support.waiting import until
 
@@ -116,7 +117,7 @@ async def test_a_client_cannot_reach_the_peer_through_an_announced_address(tmp_p
         stack.callback(proxies.close)
         upstream = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
         entry = (await proxies.add("db", "127.0.0.1:0", upstream, cluster=cluster)).listen
-        for target in (f"localhost:{peer_socket.getsockname()[1]}", "169.254.169.254:80"):
+        for target in (f"localhost:{peer_socket.getsockname()[1]}", f"{LINK_LOCAL_HOST}:80"):
             with pytest.raises((ConnectionError, IndexError)):
                 await moved_to(await moved_to(entry, target), "a:1")
         with pytest.raises(BlockingIOError):
