@@ -8,8 +8,10 @@ system under test).
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import shlex
+import stat
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -233,7 +235,7 @@ def _read_path(path: Path) -> tuple[str, bytes]:
 def _missing_file_hint(missing: Path) -> Hint:
     """Return the hint for a path that does not exist.
 
-    If the path exists relative to an ancestor or a subfolder of the current folder, the hint suggests changing to that
+    If the path exists relative to a subfolder or an ancestor of the current folder, the hint suggests changing to that
     folder. Otherwise it suggests a file with a similar name, from the folder of the missing path or from the folder in
     which `raftchaos init` writes experiments.
     """
@@ -245,7 +247,11 @@ def _missing_file_hint(missing: Path) -> Hint:
         if argument.endswith(DOCUMENT_SUFFIXES) and os.path.exists(argument)
     ]
     with contextlib.suppress(OSError):
-        for folder in (*Path.cwd().parents[:-1], *sorted(Path().iterdir())):
+        # A folder that everybody may write to, such as /tmp, is no part of the user's project.
+        ancestors = itertools.takewhile(
+            lambda folder: not folder.stat().st_mode & stat.S_IWOTH, Path.cwd().parents[:-1]
+        )
+        for folder in itertools.chain(sorted(Path().iterdir()), ancestors):
             if all(os.path.exists(folder / file) for file in (missing, *existing_files)):
                 return RunCommand("it is in another folder", f"cd {shlex.quote(str(folder))} && {typed_command()}")
     files_by_stem: dict[str, Path] = {}

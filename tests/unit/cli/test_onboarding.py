@@ -133,6 +133,16 @@ def test_a_mistake_is_one_sentence_that_ends_in_the_command_to_type(
     assert not re.search(r"[.?!][ ;]", error_line), "it is one sentence"
 
 
+@pytest.mark.parametrize(("mode", "is_suggested"), [(0o755, True), (0o1777, False)])
+def test_a_file_in_a_shared_folder_above_is_not_suggested(raftchaos, tmp_path, monkeypatch, mode, is_suggested):
+    above = tmp_path / "above"
+    (above / "project").mkdir(parents=True)
+    (above / "stray.yaml").touch()
+    above.chmod(mode)
+    monkeypatch.chdir(above / "project")
+    assert (f"cd {above} &&" in raftchaos("run", "stray.yaml").err) == is_suggested
+
+
 def test_the_peer_to_start_is_that_of_the_project(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -60,13 +60,13 @@ def blamed_hosts(tmp_path, selection):
 
 
 def test_a_test_that_reaches_beyond_loopback_fails_although_it_handles_the_error(tmp_path):
-    assert blamed_hosts(tmp_path, "not child") == {"test_tcp": "192.0.2.1", "test_udp": "2001:db8::1"}
+    assert blamed_hosts(tmp_path, "not test_child") == {"test_tcp": "192.0.2.1", "test_udp": "2001:db8::1"}
 
 
 @pytest.mark.root
 def test_the_packets_of_a_child_process_are_noticed(tmp_path):
     assert "outside" in subprocess.run(["ip", "link"], capture_output=True, text=True, check=True).stdout
-    assert blamed_hosts(tmp_path, "child") == {"test_child": "192.0.2.2"}
+    assert blamed_hosts(tmp_path, "test_child") == {"test_child": "192.0.2.2"}
 
 
 def test_only_the_test_of_the_classification_names_a_metadata_address():

@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import hmac
 import json
+import socket
 import ssl
 import time
 from pathlib import Path
@@ -185,8 +186,14 @@ async def test_a_hanging_receiver_times_out(tmp_path: Path, monkeypatch: pytest.
         assert await delivery_error(webhook(tmp_path, receiver.url)) == "no response within 0.3 s"
 
 
-async def test_an_unreachable_receiver_is_explained(tmp_path: Path) -> None:
+async def test_an_unreachable_receiver_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert "cannot connect:" in await delivery_error(webhook(tmp_path, f"http://127.0.0.1:{free_port()}/hook"))
+    assert "DNS lookup failed" in await delivery_error(webhook(tmp_path, "https://nowhere.invalid/hook"))
+
+    def find_no_name(*_: object, **__: object) -> None:
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+
+    monkeypatch.setattr(socket, "getaddrinfo", find_no_name)
     assert "resolved" in await delivery_error(webhook(tmp_path, "https://nowhere.invalid/hook"))
 
 
