@@ -171,6 +171,13 @@ def _describe_notice(notice: ScanNotice) -> str:  # noqa: C901 - one flat case f
             return "\n  ".join(["Left behind:", *lines])
         case plan.FlowNotRun(flow):
             return f"note: a dry run does not run the flow `{flow}`, because it would write."
+        case plan.JobNotRun(command, None):
+            return f"note: a dry run does not run the batch job `{command}`, so its dependencies are unknown."
+        case plan.JobNotRun(command, file):
+            return (
+                f"note: a dry run does not run `{command}`, which may be a batch job. "
+                f"If it starts your service, add --application {file}."
+            )
         case plan.ApplicationIgnored(file):
             return f"note: the command does not start the application of {file}, so it is scanned as a batch job."
         case plan.RowsNotice(dependency, login, unread_reason, server_message):

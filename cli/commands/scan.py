@@ -335,7 +335,7 @@ class _ScanCommand(CommandWithConfig):
 @click.option(
     "--dry-run",
     is_flag=True,
-    help="Only show the requests and the targets. Sends no request that writes, and runs no flow. A batch job runs.",
+    help="Only show the requests and the targets. Sends no request that writes, and runs no flow or batch job.",
 )
 @click.option(
     "--verbose", is_flag=True, help="Also print full timelines, the code of fixes, and all that was not tested."
@@ -467,7 +467,7 @@ def _show_dry_run(scan: Scan, output: str) -> None:
             for number, flow in enumerate(flows, start=1)
         },
         "Faults would be injected into": [f"{name} ({address})" for name, address in scan.addresses().items()]
-        or ["None yet. The requests that were not sent may connect to some."],
+        or ["None yet. What the dry run has left out may connect to some."],
         "Called without faults": list(describe_destinations(scan.untouched_destinations())),
         "Needs --allow-traffic": traffic_lines(scan.unallowed_traffic),
         "Left out": [] if source is None else describe_skipped(skipped, source.failing_requests),

@@ -124,18 +124,25 @@ class ScanPlan:
     recording_file: Path | None = None
     """The file to which the scan writes its observations; see `raftchaos.scan.recording`."""
     is_dry_run: bool = False
-    """Whether the scan ends once it knows its targets. It then starts no task, and sends no request that writes."""
+    """Whether the scan ends once it knows its targets. It then runs no batch job, and sends no write."""
 
     def __post_init__(self) -> None:
         """Raise `UsageError` for a test runner that would be scanned as a batch job."""
-        has_named_application = self.application is not None and not self.application.is_default
-        if not (self.requests or self.flows or self.openapi or has_named_application or self.worker):
+        if self.may_be_batch_job:
             refuse_test_runner(self.command)
 
     @property
     def has_requests(self) -> bool:
         """Whether the plan has any source of HTTP requests."""
         return bool(self.requests or self.flows or self.application or self.openapi)
+
+    @property
+    def may_be_batch_job(self) -> bool:
+        """Whether nothing that the user has given says that the command is a service or a worker."""
+        has_named_application = self.application is not None and not self.application.is_default
+        return bool(self.command) and not (
+            self.requests or self.flows or self.openapi or has_named_application or self.worker
+        )
 
     def lacks_option(self, option: str | None) -> bool:
         """Return whether the user has left out an option that turns a check on."""
@@ -252,6 +259,15 @@ class FlowNotRun:
 
 
 @dataclass(frozen=True)
+class JobNotRun:
+    """A dry run does not start a command that may be a batch job, because that would write."""
+
+    command: str
+    application_file: Path | None
+    """The project's application, if it has one. The command may start that instead."""
+
+
+@dataclass(frozen=True)
 class ApplicationIgnored:
     """The command does not start the project's application, and is scanned as a batch job."""
 
@@ -279,6 +295,7 @@ ScanNotice = (
     | OperationsTried
     | DataLeftBehind
     | FlowNotRun
+    | JobNotRun
     | ApplicationIgnored
     | RowsNotice
     | ComposeStep

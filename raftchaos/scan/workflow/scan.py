@@ -34,6 +34,7 @@ from raftchaos.scan.databases.sqlite.session import SqliteSession
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.inputs.plan import (
+    JobNotRun,
     ScanNotice,
     ScanNotStarted,
     ScanPlan,
@@ -166,6 +167,10 @@ class Scan:
         if not (self._plan.proxies or self._plan.starts_program):
             raise start_errors.no_proxy_error(self._plan)
         refuse_proxies_of_service(self._plan.proxies, self._startup.origins)
+        if self._plan.is_dry_run and self._plan.may_be_batch_job:
+            application = self._plan.application
+            on_notice(JobNotRun(public_name(self._plan.command), None if application is None else application.file))
+            return None
         async with contextlib.AsyncExitStack() as cleanup:
             proxies = await environment.open(cleanup)
             # This callback runs after the clean-up of the flows.

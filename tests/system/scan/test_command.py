@@ -152,9 +152,17 @@ def test_nested_path_parameters_are_filled_from_earlier_responses(project: Proje
 def test_a_command_that_does_not_start_the_application_is_a_batch_job(project: Project) -> None:
     project.write_application()
     job = f"import socket; socket.create_connection(('127.0.0.1', {project.dependency_port}))"
-    plan = project.scan("--dry-run", "--", sys.executable, "-c", job, code=0)
-    assert plan["requests"] == [Path(sys.executable).name]
-    assert len(plan["targets"]) == 1
+    report = project.scan("--check=retry_storm", "--", sys.executable, "-c", job, code=0)
+    assert [request["name"] for request in report["result"]["requests"]] == [Path(sys.executable).name]
+
+
+@pytest.mark.parametrize("has_application", [False, True])
+def test_a_dry_run_starts_no_batch_job(project: Project, has_application: bool) -> None:
+    if has_application:
+        project.write_application()
+    plan = project.scan("--dry-run", "--", "touch", "has-run", code=0)
+    assert not (project.folder / "has-run").exists()
+    assert not plan["targets"]
 
 
 def test_a_finding_prints_a_command_that_replays_it(project: Project) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
 import signal
 import sys
@@ -123,6 +124,6 @@ def test_node_starts_after_a_change_of_the_user(project: Project) -> None:
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:  # Other users cannot enter the folders of pytest.
         Path(folder).chmod(0o755)
         project.environment["TMPDIR"] = folder
-        plan = project.scan("--dry-run", "--", *command, code=0)
-        assert list(plan["targets"].values()) == [f"127.0.0.1:{project.dependency_port}"]
+        report = project.scan("--check=retry_storm", "--", *command, code=0)
+        assert f"localhost:{project.dependency_port}" in json.dumps(report["result"])
         assert not os.listdir(folder)

@@ -125,7 +125,7 @@ def test_a_proxy_for_https_trusts_the_ca_file(project: Project) -> None:
     wait_until(lambda: accepts_connections(str(tls_port)), 30, "the dependency listens")
     port = free_port()
     job = f"import sys, urllib.request; sys.tracebacklimit = 0; urllib.request.urlopen('http://127.0.0.1:{port}/')"
-    options = ["--dry-run", f"--proxy=api 127.0.0.1:{port} https://localhost:{tls_port}"]
+    options = ["--check=retry_storm", f"--proxy=api 127.0.0.1:{port} https://localhost:{tls_port}"]
 
     project.scan(*options, "--", sys.executable, "-c", job, code=4)
     project.scan(*options, "--ca-file", os.path.basename(certificate), "--", sys.executable, "-c", job, code=0)
