@@ -17,7 +17,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
-from raftchaos.cli.views.output import PEERS_META_KEY, add_peer_option, command_with_peer, typed_command
+from raftchaos.cli.views.output import (
+    PEERS_META_KEY,
+    add_peer_option,
+    command_with_peer,
+    print_note,
+    sanitize,
+    typed_command,
+)
 from raftchaos.common.errors import START_A_PEER, RaftchaosError
 from raftchaos.common.hints import Hint, InspectWith, RunCommand
 from raftchaos.common.network.address import DEFAULT_API
@@ -79,6 +86,16 @@ def call_peer(
         if context is not None:
             error.hint = _hint_in_context(error, context, peers)
         raise
+
+
+def name_remote_cluster(peers: str) -> None:
+    """Say which cluster is about to get faults, unless it is that of the user's peer on this machine."""
+    from raftchaos.cli.contexts import credentials_for
+    from raftchaos.common.identity.unix_socket import find_socket
+
+    addresses, credentials = credentials_for(peers)
+    if credentials is not None and not any(map(find_socket, addresses)):
+        print_note(sanitize(f"Using the cluster at {', '.join(addresses)}."))
 
 
 def _is_implied(context: click.Context, peers: str) -> bool:

@@ -5,8 +5,10 @@ A *context* is a `Login` stored under a name, as in kubectl. `credentials_for` c
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
+from collections.abc import Set
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +25,7 @@ if TYPE_CHECKING:
     from raftchaos.cluster.client import Credentials
 
 TOKEN_VARIABLE = "RAFTCHAOS_TOKEN"
+_PEM_END = "-----END CERTIFICATE-----"
 
 
 class Login(Struct, frozen=True):
@@ -37,6 +40,11 @@ class Login(Struct, frozen=True):
 
     def __repr__(self) -> str:
         return f"Login({self.peers})"
+
+    def is_same_cluster(self, other: Login) -> bool:
+        """Return whether two logins trust a common authority. An address may lead to different clusters over time."""
+        own, others = ({*map(str.strip, login.authorities.split(_PEM_END))} - {""} for login in (self, other))
+        return not own.isdisjoint(others)
 
 
 def contexts_file() -> Path:
@@ -68,12 +76,38 @@ def read_contexts() -> dict[str, Login]:
 
 
 def write_context(name: str, login: Login) -> None:
-    """Store a login as the most recent one, replacing any login with the same name."""
-    logins = {name: login, **{key: stored_login for key, stored_login in read_contexts().items() if key != name}}
+    """Store a login as the most recent one. It replaces only an earlier login of that name to the same cluster.
+
+    A token is shown only once, so a login of that name to another cluster is kept, and gets its address as its name.
+    """
+    earlier_logins = read_contexts()
+    logins = {name: login}
+    for key, earlier in earlier_logins.items():
+        if key == name:
+            if not earlier.is_same_cluster(login):
+                logins[_free_name(earlier.peers[0], {*earlier_logins, name})] = earlier
+        else:
+            logins[key] = earlier
     file = contexts_file()
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     text = json.dumps({key: asdict(stored_login) for key, stored_login in logins.items()}, indent=2)
     write_atomically(file, text.encode())
+
+
+def _free_name(address: str, taken_names: Set[str]) -> str:
+    names = itertools.chain([address], (f"{address}#{number}" for number in itertools.count(2)))
+    return next(name for name in names if name not in taken_names)
+
+
+def usable_logins() -> list[Login]:
+    """Return the logins that `--peer` can select, most recent first: those with an address that no later one has."""
+    logins = []
+    later_addresses: set[str] = set()
+    for login in read_contexts().values():
+        if not later_addresses.issuperset(login.peers):
+            logins.append(login)
+        later_addresses.update(login.peers)
+    return logins
 
 
 def require_addresses(peers: str) -> list[str]:

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from raftchaos.cli.contexts import TOKEN_VARIABLE, read_contexts
 from raftchaos.cli.options import is_peer_named
 from raftchaos.cli.project import find_config
 from raftchaos.common.errors import Conflict, Refused, Unreachable
@@ -58,8 +59,8 @@ def ensure_peer(
 ) -> str:
     """Return the API addresses to call, starting a local peer if necessary.
 
-    If the user passed `--peer` or has credentials for a cluster, return `peers` unchanged. Otherwise return the address
-    of the local peer.
+    What the user says for this command comes first: `--peer`, or a token in the environment. The project's own peer
+    comes next, and only then a stored login. In the first and the last case, `peers` is returned unchanged.
 
     Args:
         peers: The value of `--peer`.
@@ -70,9 +71,11 @@ def ensure_peer(
     Raises:
         RaftchaosError: The running peer does not match the configuration, or no peer can be started.
     """
-    if _names_cluster(peers):
+    if is_peer_named(peers) or os.environ.get(TOKEN_VARIABLE):
         return peers
     plan = _PeerPlan.read(files)
+    if plan.config is None and read_contexts():
+        return peers
     with startup_lock(runtime_directory()):
         if plan.config is None and (address := _permanent_peer()):
             return address
@@ -146,7 +149,14 @@ def _check_may_start(plan: _PeerPlan, no_start_reason: str | None) -> None:
 def _check_running_peer(plan: _PeerPlan) -> None:
     """Raise `Conflict` if the user's peer at the project's address does not match the project."""
     listen = plan.settings.listen
-    if plan.config is None or not find_socket(listen):
+    if plan.config is None:
+        return
+    if not find_socket(listen):
+        if read_contexts():  # The port may be forwarded to a shared cluster, which a login would open.
+            raise Conflict(
+                f"something other than your peer listens at {listen}, the address in {plan.config}",
+                hint=f"use it anyway with --peer {listen}, or write other ports for listen and raft-listen there",
+            )
         return
     if not plan.is_running():
         raise Conflict(
@@ -182,13 +192,6 @@ def _check_proxies(settings: PeerSettings, config: Path) -> None:
             f"the peer at {settings.listen} is running with proxies that differ from {config}",
             hint=RunCommand("stop it before you run this again", f"kill {find_peer_pid(settings.listen) or 'PID'}"),
         )
-
-
-def _names_cluster(peers: str) -> bool:
-    """Return whether `--peer`, a token or a stored login identifies a cluster."""
-    from raftchaos.cli.contexts import TOKEN_VARIABLE, read_contexts
-
-    return is_peer_named(peers) or bool(os.environ.get(TOKEN_VARIABLE) or read_contexts())
 
 
 def _is_listening(listen: str) -> bool:
@@ -272,5 +275,7 @@ def _announce(settings: PeerSettings, pid: int, for_capture: bool) -> None:
         message += (
             f"\nif you run several peers, commands such as `raftchaos halt` find it with --peer {settings.listen}"
         )
+    if latest_login := next(iter(read_contexts().values()), None):
+        message += f"\nwhile it runs, commands reach the cluster of your login with --peer {latest_login.peers[0]}"
     with contextlib.suppress(OSError):
         print(message, file=sys.stderr, flush=True)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from raftchaos.cli.completion import complete_fault_type, complete_node, complete_task
-from raftchaos.cli.connection import call_peer
+from raftchaos.cli.connection import call_peer, name_remote_cluster
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds, output_option, parse_value
 from raftchaos.cli.stop_task import stop_task
 from raftchaos.cli.task_reports import report_to_show
@@ -193,6 +193,7 @@ def inject(
     parameters = _parse_parameters(settings)
     if speaks_http:
         parameters[SPEAKS_HTTP_PARAMETER] = True
+    name_remote_cluster(peers)
     if "service" in parameters and not nodes:
         targets: Json = {"count": 1}
     else:

@@ -6,6 +6,8 @@ Raft log.
 
 from __future__ import annotations
 
+import os
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -21,8 +23,10 @@ from raftchaos.common.hints import RunCommand
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
+    from raftchaos.cli.contexts import Login
     from raftchaos.cli.other_members import AbsentPeer
     from raftchaos.cluster.messages.cluster import HaltResponse
+    from raftchaos.common.identity.unix_socket import LocalPeer
 
 
 @click.command("halt")
@@ -34,7 +38,8 @@ def command(reason: str, peers: str, output: str) -> int:
     Waits up to five seconds for each node to confirm its reverts. If one does not, it is named, and the exit code is 6.
     It is 0, however, if the halt is in the log and no experiment has a fault on the silent node.
 
-    Unless you name a peer, your pytest runs on this machine are halted too.
+    Unless you name a peer, your pytest runs on this machine are halted too. If you run only those and the peers of
+    projects, so is the cluster of your latest login.
     A scan needs no peer, so end it with Ctrl-C.
 
     Works without a quorum too: the contacted peer reverts its own faults and notifies all peers that it reaches. If the
@@ -54,18 +59,27 @@ def command(reason: str, peers: str, output: str) -> int:
     # The user has not chosen the addresses of test runs, and may not know them. They are halted in parallel,
     # so that no halt waits for the confirmation of another, and even if the choice of the user's peer is ambiguous.
     temporary_addresses = [peer.address for peer in running_peers if peer.is_temporary]
-    with ThreadPoolExecutor(max(len(temporary_addresses), 1)) as pool:
+    logins = _other_logins() if running_peers else []
+    hidden_login = logins.pop(0) if logins and _hides_login(running_peers, logins[0]) else None
+    with ThreadPoolExecutor(len(temporary_addresses) + 1) as pool:
+        login_halt = None if hidden_login is None else pool.submit(_halt_login, hidden_login, reason)
         temporary_halts = {
             address: pool.submit(_halt_as_local_user, address, reason) for address in temporary_addresses
         }
         try:
             response = _halt_cluster(peers, reason, temporary_halts, has_local_peer=bool(running_peers))
         finally:
-            temporary_exit_codes = [_report_temporary_peer(address, halt) for address, halt in temporary_halts.items()]
+            other_exit_codes = [
+                _report_other_halt(f"the test run at {address}", halt) for address, halt in temporary_halts.items()
+            ]
+            if hidden_login is not None and login_halt is not None:
+                other_exit_codes.append(_report_login_halt(hidden_login, login_halt))
     show(output, response, *_halt_parts(response))
     if len(addresses) > 1:
         print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")
-    return max([revert_exit_code(response.reverts), *temporary_exit_codes])
+    for login in logins:
+        print_note(f"note: to halt the cluster of your login too, add --peer {','.join(login.peers)}")
+    return max([revert_exit_code(response.reverts), *other_exit_codes])
 
 
 def _halt_parts(response: HaltResponse) -> list[str]:
@@ -108,7 +122,6 @@ def _halt_cluster(
         if not has_local_peer:
             return call_peer(peers, lambda client: client.halt(reason))
         address = local_address()
-        _mention_other_logins(address)
         return (
             temporary_halts.pop(address).result() if address in temporary_halts else _halt_local_peer(address, reason)
         )
@@ -149,33 +162,56 @@ def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse
     return replace(response, reverts=with_undo_journal(response.reverts, peer.book.node, runs, directory_id))
 
 
-def _report_temporary_peer(address: str, halt: Future[HaltResponse]) -> int:
-    """Print the outcome of halting a test run, and return its exit code."""
+def _report_other_halt(subject: str, halt: Future[HaltResponse]) -> int:
+    """Print the outcome of a halt besides that of the user's own peer, and return its exit code."""
     from raftchaos.cluster.reverts.wording import describe_unconfirmed
 
     try:
         reverts = halt.result().reverts
     except RaftchaosError as error:
-        print_note(f"warning: could not halt the test run at {address}: {error.message}")
+        print_note(f"warning: could not halt {subject}: {error.message}")
         return RevertFailed.spec.exit_code
     if exit_code := revert_exit_code(reverts):
         problems = "its peer stopped responding" if reverts is None else "; ".join(describe_unconfirmed(reverts))
-        print_note(f"warning: the test run at {address} is halted, but not every revert is confirmed: {problems}")
+        print_note(f"warning: {subject} is halted, but not every revert is confirmed: {problems}")
     else:
-        print_note(f"note: halted the test run at {address}")
+        print_note(f"note: halted {subject}")
     return exit_code
 
 
-def _mention_other_logins(address: str) -> None:
-    from raftchaos.cli.contexts import read_contexts
+def _other_logins() -> list[Login]:
+    """Return the logins that are not for a peer on this machine, most recent first."""
+    from raftchaos.cli.contexts import usable_logins
+    from raftchaos.common.identity.unix_socket import find_socket
 
     try:
-        logins = read_contexts()
+        return [login for login in usable_logins() if not any(map(find_socket, login.peers))]
     except RaftchaosError:  # `_halt_local_peer` reports this, and a temporary peer needs no login.
-        return
-    for login in logins.values():
-        if address not in login.peers:
-            print_note(f"note: halting your peer at {address}; for your login, add --peer {','.join(login.peers)}")
+        return []
+
+
+def _hides_login(running_peers: Sequence[LocalPeer], login: Login) -> bool:
+    """Return whether a plain `halt` would go to this login, but for peers that `run` or pytest may have started."""
+    from raftchaos.cli.contexts import TOKEN_VARIABLE, usable_logins
+    from raftchaos.common.identity.local_data_dirs import is_project_data_dir
+    from raftchaos.common.identity.unix_socket import data_dir_of
+
+    if os.environ.get(TOKEN_VARIABLE) or login != usable_logins()[0]:
+        return False
+    data_dirs = [data_dir_of(peer.address) for peer in running_peers if not peer.is_temporary]
+    return all(data_dir is not None and is_project_data_dir(data_dir) for data_dir in data_dirs)
+
+
+def _halt_login(login: Login, reason: str) -> HaltResponse:
+    return call_peer(",".join(login.peers), lambda client: client.halt(reason))
+
+
+def _report_login_halt(login: Login, halt: Future[HaltResponse]) -> int:
+    peers = ",".join(login.peers)
+    exit_code = _report_other_halt(f"the cluster of your login at {peers}", halt)
+    if halt.exception() is None:
+        print_note(f"note: nothing starts there until `raftchaos resume --peer {peers}`")
+    return exit_code
 
 
 def _halt_local_peer(address: str, reason: str) -> HaltResponse:

@@ -50,6 +50,8 @@ def command(
 ) -> None:
     """Store a token for the cluster at these addresses, so that later commands on this machine use it automatically.
 
+    The logins to other clusters are kept. Commands use the latest one, or the one whose address you give with --peer.
+
     \b
     Example:
       raftchaos login node-1.example:7480

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.connection import call_peer
+from raftchaos.cli.connection import call_peer, name_remote_cluster
 from raftchaos.cli.files import (
     APPLICATION_OPTION,
     FILES_ARGUMENT,
@@ -101,6 +101,8 @@ def command(
     `init --service`, the table shows dependencies against faults, and marks what has changed since the last run. If a
     service stays broken, its further experiments and those of its callers are skipped.
 
+    Without --peer, the files of a project with a `peer.yaml` go to that peer, which is started if necessary.
+
     With --wait, the experiments end when this command does. Ctrl-C, SIGTERM and --timeout cancel them, and the command
     waits for the nodes to confirm their reverts. If one does not, the exit code is 6.
 
@@ -127,6 +129,7 @@ def command(
     check_reports(reports, len(immediate_experiments), has_matrix=matrix_run.has_table)
     # The peer of the application's project holds the secrets that the application refers to.
     peers = _choose_peers(peers, files if application is None else [application], experiments, scheduled_experiments)
+    name_remote_cluster(peers)
     from raftchaos.cli.signals import cancel_on_signal
 
     if dry_run:

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Final
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.common.hints import InspectWith
-from raftchaos.common.identity.local_data_dirs import default_folder
+from raftchaos.common.identity.local_data_dirs import PROJECT_SEPARATOR, default_folder
 from raftchaos.common.network.address import (
     DEFAULT_API,
     is_host,
@@ -320,7 +320,7 @@ def default_data_dir(name: str, project_config: Path | None = None) -> Path:
     folder_name = name
     if project_config is not None:
         digest = hashlib.sha256(os.fsencode(os.path.realpath(project_config))).hexdigest()
-        folder_name += f"@{digest[:_PROJECT_DIGEST_DIGITS]}"
+        folder_name += f"{PROJECT_SEPARATOR}{digest[:_PROJECT_DIGEST_DIGITS]}"
     return default_folder() / folder_name
 
 

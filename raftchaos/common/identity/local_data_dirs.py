@@ -16,10 +16,18 @@ SERVICE_DATA_DIR: Final = Path("/var/lib/raftchaos")
 """The data directory of the systemd service, which runs as another user and has no state directory of its own."""
 _LINK_NAME_DIGITS: Final = 16
 
+PROJECT_SEPARATOR: Final = "@"
+"""In the name of a data directory, this separates the peer's name from a digest that stands for its project."""
+
 
 def default_folder() -> Path:
     """Return the folder of the default data directories. Raises `HostEnvironmentError` if the user has no home."""
     return state_home() / "raftchaos"
+
+
+def is_project_data_dir(data_dir: Path) -> bool:
+    """Return whether a data directory is the default one of a project's peer."""
+    return PROJECT_SEPARATOR in data_dir.name
 
 
 def is_in_default_folder(data_dir: Path) -> bool:

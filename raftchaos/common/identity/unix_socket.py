@@ -280,6 +280,13 @@ def described_data_dirs() -> list[Path]:
     return [Path(description.data_dir) for _, description in _descriptions() if description.data_dir is not None]
 
 
+def data_dir_of(address: str) -> Path | None:
+    """Return the data directory of this user's running peer with this API address, or None if it is unknown."""
+    own_socket = find_socket(address)
+    data_dirs = (description.data_dir for socket_path, description in _descriptions() if socket_path == own_socket)
+    return next(map(Path, filter(None, data_dirs)), None)
+
+
 def is_own_socket(address: str, socket_path: Path) -> bool:
     """Return whether this process would look for the peer with this API address at this path."""
     try:

@@ -1,6 +1,6 @@
 """Tests of `raftchaos run` on a machine without a peer.
 
-The command starts a background peer that keeps running, but never if the user could have meant an existing cluster.
+The command starts a background peer that keeps running, but never if the user has named another cluster.
 """
 
 from __future__ import annotations
@@ -182,7 +182,9 @@ def test_no_login_keeps_a_halt_from_the_local_peer(laptop: Laptop) -> None:
     halt()
     logins = laptop.folder / "config/raftchaos/contexts.json"
     logins.write_text(logins.read_text().replace(address, f"127.0.0.1:{free_port()}"))
-    halt()
+    output = laptop.type("raftchaos halt 2>&1", code=6)
+    assert "could not halt the cluster of your login" in output
+    assert json.loads(laptop.type("raftchaos resume -o json"))["liftedHaltIds"]
     logins.write_text("damaged")
     halt()
 
@@ -212,10 +214,45 @@ def test_no_peer_starts_if_a_cluster_was_named(laptop: Laptop) -> None:
     login.parent.mkdir(mode=0o700, parents=True)
     login.write_text(json.dumps({"prod": {"peers": [unused_address], "token": "", "authorities": ""}}))
     login.chmod(0o600)
+    (laptop.folder / "chaos" / "peer.yaml").unlink()
     # The peer of an earlier test may still run, and would be preferred to the login.
     with tempfile.TemporaryDirectory(dir="/tmp") as runtime_folder:
         command = f"{RUNTIME_DIR_VARIABLE}={runtime_folder} {RUN}"
         laptop.assert_refused("the token does not say which cluster it is for", command, code=5)
+
+
+@pytest.mark.usefixtures("runtime_folder")
+def test_the_project_wins_over_a_login_whose_cluster_a_halt_still_reaches(laptop: Laptop) -> None:
+    shared = f"127.0.0.1:{free_port()}"
+    with tempfile.TemporaryDirectory(dir="/tmp") as other_runtime_folder:
+        on_server = f"env {RUNTIME_DIR_VARIABLE}={other_runtime_folder} raftchaos"
+        laptop.start(
+            f"{on_server} peer --name shop --listen {shared} --raft-listen 127.0.0.1:{free_port()} --data-dir shared"
+        )
+        laptop.type(f"{on_server} status --wait --peer {shared}")
+        token = json.loads(laptop.type(f"{on_server} token create ann --role admin -o json"))["token"]
+        laptop.type(f"RAFTCHAOS_TOKEN={token} raftchaos login {shared}")
+        inject = "raftchaos fault inject cpu_load --set percent=1 --dry-run 2>&1"
+        assert f"Using the cluster at {shared}." in laptop.type(inject)
+
+        assert "Using the cluster" not in laptop.type(f"{RUN} 2>&1")
+        assert len(json.loads(laptop.type(f"raftchaos task list --peer 127.0.0.1:{laptop.api} -o json"))["tasks"]) == 1
+        assert not json.loads(laptop.type(f"raftchaos task list --peer {shared} -o json"))["tasks"]
+        assert f"Using the cluster at {shared}." in laptop.type(f"{RUN} --dry-run --peer {shared} 2>&1", code=5)
+
+        assert f"halted the cluster of your login at {shared}" in laptop.type("raftchaos halt 2>&1")
+        for address in (shared, f"127.0.0.1:{laptop.api}"):
+            assert json.loads(laptop.type(f"raftchaos resume --peer {address} -o json"))["liftedHaltIds"]
+
+
+def test_a_port_that_is_forwarded_to_a_login_does_not_stand_in_for_the_project(laptop: Laptop) -> None:
+    address = f"127.0.0.1:{laptop.api}"
+    login = laptop.folder / "config" / "raftchaos" / "contexts.json"
+    login.parent.mkdir(mode=0o700, parents=True)
+    login.write_text(json.dumps({"default": {"peers": [address], "token": "", "authorities": ""}}))
+    login.chmod(0o600)
+    with socket.create_server(parse_address(address)):
+        laptop.assert_refused(f"something other than your peer listens at {address}", code=5)
 
 
 def test_no_peer_starts_with_settings_that_need_explicit_consent(laptop: Laptop) -> None:

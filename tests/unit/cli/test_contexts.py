@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,7 +14,7 @@ import pytest
 from raftchaos.cli import AUTO_PEER, local_peer
 from raftchaos.cli.commands.exec import command as exec_command
 from raftchaos.cli.connection import call_peer
-from raftchaos.cli.contexts import Login, credentials_for, write_context
+from raftchaos.cli.contexts import Login, contexts_file, credentials_for, read_contexts, usable_logins, write_context
 from raftchaos.cluster.client import Client
 from raftchaos.common.errors import HostEnvironmentError, Unreachable, UsageError
 from raftchaos.common.identity import unix_socket
@@ -152,3 +153,34 @@ def test_a_command_does_not_wait_forever_for_another_to_start_a_peer(monkeypatch
     monkeypatch.setattr("raftchaos.peer.temporary_peer._STARTUP_LOCK_SECONDS", 0.1)
     with startup_lock(runtime_directory()), pytest.raises(HostEnvironmentError, match="another raftchaos command"):
         local_peer.ensure_peer(AUTO_PEER, ())
+
+
+def token_for(address: str) -> str:
+    _, credentials = credentials_for(address)
+    assert credentials is not None
+    return credentials.token
+
+
+def test_a_login_replaces_only_one_to_the_same_cluster() -> None:
+    other_address = "other.example:7480"
+    write_context("default", Login([REMOTE_ADDRESS], "first", "one CA"))
+    write_context("default", Login([other_address], "second", "another CA"))
+    write_context("default", Login([other_address], "renewed", "another CA"))
+    assert [login.token for login in read_contexts().values()] == ["renewed", "first"]
+    assert (token_for(REMOTE_ADDRESS), token_for(other_address)) == ("first", "renewed")
+
+
+def test_the_logins_to_clusters_behind_one_forwarded_port_are_all_kept() -> None:
+    for cluster in "abc":
+        write_context("default", Login([REMOTE_ADDRESS], cluster, f"the CA of {cluster}"))
+    assert [login.token for login in read_contexts().values()] == ["c", "b", "a"]
+    assert [login.token for login in usable_logins()] == ["c"]
+
+
+def test_a_login_that_0_4_0_has_stored_outlasts_the_next_one() -> None:
+    contexts_file().parent.mkdir(mode=0o700)
+    fields = {"peers": [REMOTE_ADDRESS], "token": "first", "authorities": "one CA", "certificate": ""}
+    contexts_file().write_text(json.dumps({"default": fields}))
+    contexts_file().chmod(0o600)
+    write_context("default", Login(["other.example:7480"], "second", "another CA"))
+    assert token_for(REMOTE_ADDRESS) == "first"
