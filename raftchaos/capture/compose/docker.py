@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import io
+import ipaddress
 import os
 import re
 import shutil
@@ -39,7 +40,10 @@ class DockerFailed(HostEnvironmentError):
 
 
 class _Inspected(msgspec.Struct, rename="pascal"):
-    """A part of the output of `docker inspect`."""
+    """A part of the output of `docker inspect`.
+
+    Depending on its version, the engine omits an address that is not set, or prints an empty string. Both are "" here.
+    """
 
 
 class Health(_Inspected):
@@ -93,7 +97,7 @@ class Endpoint(_Inspected):
 
 
 class PortBinding(_Inspected):
-    host_port: str
+    host_port: str = ""
 
 
 class NetworkSettings(_Inspected):
@@ -142,8 +146,40 @@ class Container(_Inspected):
             int(binding.host_port): int(port.removesuffix("/tcp"))
             for port, bindings in (self.network_settings.ports or {}).items()
             for binding in bindings or ()
-            if port.endswith("/tcp")
+            if port.endswith("/tcp") and binding.host_port
         }
+
+
+class AddressPool(_Inspected):
+    subnet: str = ""
+    gateway: str = ""
+    ip_range: str = msgspec.field(name="IPRange", default="")
+
+    @property
+    def gateway_address(self) -> str:
+        """The address of the gateway, which by default is the first one of the subnet."""
+        return self.gateway.partition("/")[0] or str(ipaddress.ip_network(self.subnet, strict=False)[1])
+
+
+class AddressManagement(_Inspected):
+    config: list[AddressPool] | None = None
+
+
+class Attachment(_Inspected):
+    ipv4_interface: str = msgspec.field(name="IPv4Address", default="")
+
+
+class Network(_Inspected):
+    """The settings of a network, and the containers in it by their IDs."""
+
+    driver: str
+    address_management: AddressManagement = msgspec.field(name="IPAM")
+    containers: dict[str, Attachment] | None = None
+
+    @property
+    def pools(self) -> list[AddressPool]:
+        """The pools that have a subnet."""
+        return [pool for pool in self.address_management.config or () if pool.subnet]
 
 
 @dataclass
@@ -222,6 +258,10 @@ class Docker:
     async def inspect(self, *ids: str) -> list[Container]:
         """Return the containers with these IDs or names."""
         return msgspec.json.decode(await self.run("container", "inspect", *ids), type=list[Container]) if ids else []
+
+    async def networks(self, *names: str) -> list[Network]:
+        """Return the networks with these names."""
+        return msgspec.json.decode(await self.run("network", "inspect", *names), type=list[Network]) if names else []
 
     async def image_config(self, image: str) -> Config | None:
         """Return the settings of an image, or None if the engine does not have it."""

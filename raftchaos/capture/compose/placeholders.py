@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import ipaddress
 import itertools
-import json
 from collections.abc import Sequence
 from typing import Final
 
@@ -27,14 +26,14 @@ async def start_placeholders(replacement: Replacement) -> None:
     program = ("--cap-drop=ALL", "--entrypoint=python3", sidecar_image(), "-c", "import signal; signal.pause()")
     numbers = itertools.count(1)
     for name in replacement.original.network_settings.networks or ():
-        (network,) = json.loads(await docker.run("network", "inspect", name))
+        (network,) = await docker.networks(name)
         # In other networks, the lower addresses may belong to other machines, or are not assigned at all.
-        if network["Driver"] != "bridge" or any(pool.get("IPRange") for pool in network["IPAM"]["Config"] or ()):
+        if network.driver != "bridge" or any(pool.ip_range for pool in network.pools):
             continue
         addresses = {
-            container_id: ipaddress.IPv4Interface(endpoint["IPv4Address"])
-            for container_id, endpoint in network["Containers"].items()
-            if endpoint["IPv4Address"]
+            container_id: ipaddress.IPv4Interface(attachment.ipv4_interface)
+            for container_id, attachment in (network.containers or {}).items()
+            if attachment.ipv4_interface
         }
         if (own := addresses.get(replacement.original.id)) is None:
             continue

@@ -10,7 +10,6 @@ import contextlib
 import functools
 import io
 import ipaddress
-import json
 import logging
 import socket
 from collections import defaultdict
@@ -153,11 +152,10 @@ class Router:
     async def _read_networks(self) -> None:
         for sidecar, networks in self._networks.items():
             names = sidecar.container.network_settings.networks or {}
-            for network in json.loads(await self._docker.run("network", "inspect", *names)):
-                for pool in network["IPAM"]["Config"] or ():
-                    networks.subnets.append(pool["Subnet"])
-                    first_address = ipaddress.ip_network(pool["Subnet"], strict=False)[1]
-                    networks.gateways.append(pool.get("Gateway", str(first_address)).partition("/")[0])
+            for network in await self._docker.networks(*names):
+                for pool in network.pools:
+                    networks.subnets.append(pool.subnet)
+                    networks.gateways.append(pool.gateway_address)
 
     async def _read_containers(self) -> None:
         async with self._refresh_lock:

@@ -114,6 +114,6 @@ def _parse_container(entry: Mapping[str, Any]) -> RunningContainer:
         published_ports={
             (port.get("IP", ""), port["PublicPort"]): port["PrivatePort"]
             for port in entry.get("Ports") or ()
-            if port["Type"] == "tcp" and "PublicPort" in port
+            if port["Type"] == "tcp" and port.get("PublicPort")
         },
     )
