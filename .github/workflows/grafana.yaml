@@ -20,7 +20,7 @@ jobs:
       run:
         shell: bash
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Start Grafana with the files where docs/guides/cluster.md puts them
         run: >-
           docker run --detach --name grafana --publish 127.0.0.1:3000:3000

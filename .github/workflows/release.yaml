@@ -18,10 +18,10 @@ jobs:
       options: --privileged --init --volume /tmp
     steps:
       - run: apt-get update -q && apt-get install -qy git ca-certificates
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/debian
       - run: make dist && .venv/bin/pytest -v tests/release
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist
@@ -33,7 +33,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist

@@ -30,7 +30,7 @@ jobs:
     steps:
       # Without git, the checkout would be a plain copy of the files, which the tests of the repository cannot use.
       - run: apt-get update -q && apt-get install -qy git ca-certificates
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # The suite `upgrade` builds the previous release.
       - uses: ./.github/actions/debian
@@ -42,14 +42,15 @@ jobs:
     timeout-minutes: 45
     env:
       RAFTCHAOS_REQUIRE_ALL: "1"
-      # This file reads the audit log, which only the cluster that the tests start themselves has.
-      PYTEST_ADDOPTS: --ignore tests/system/kubernetes/pods/test_rights.py
+      # test_rights.py reads the audit log, which only the cluster that the tests start themselves has.
+      # The image of 0.4.0 is built on Debian 12.
+      PYTEST_ADDOPTS: --ignore tests/system/kubernetes/pods/test_rights.py -k 'not release_0_4_0'
       RAFTCHAOS_TEST_KUBECONFIG: ${{ github.workspace }}/kind.yaml
       RAFTCHAOS_TEST_IMPORT_IMAGE: kind load image-archive
     steps:
-      - uses: actions/checkout@v4
-      - uses: astral-sh/setup-uv@v6
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@v7
+      - uses: astral-sh/setup-uv@v10.0.1
+      - uses: mamba-org/setup-micromamba@v3
       - uses: helm/kind-action@v1
         with:
           cluster_name: kind
@@ -67,8 +68,8 @@ jobs:
     env:
       RAFTCHAOS_REQUIRE_ALL: "1"
     steps:
-      - uses: actions/checkout@v4
-      - uses: astral-sh/setup-uv@v6
+      - uses: actions/checkout@v7
+      - uses: astral-sh/setup-uv@v10.0.1
       - run: sudo apt-get update -q && sudo apt-get install -qy nftables postgresql libpostgresql-jdbc-java libhikaricp-java
       - run: docker pull python:3.13-slim && docker pull redis:7
       # Some tests run raftchaos as another user.

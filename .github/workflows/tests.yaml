@@ -14,8 +14,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
-      - uses: astral-sh/setup-uv@v6
+      - uses: actions/checkout@v7
+      - uses: astral-sh/setup-uv@v10.0.1
       - run: make lint docs
 
   unit:
@@ -26,14 +26,14 @@ jobs:
       matrix:
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: ${{ matrix.python }}
-      - uses: astral-sh/setup-uv@v6
+      - uses: astral-sh/setup-uv@v10.0.1
       # The locked numpy has no wheel for 3.15, so that job tests the latest versions of all dependencies.
       - run: make coverage ${{ matrix.python == '3.15' && 'LOCK=' || '' }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: coverage-${{ matrix.python }}
           path: build/coverage
@@ -52,6 +52,6 @@ jobs:
     steps:
       # Without git, the checkout would be a plain copy of the files, which the tests of the repository cannot use.
       - run: apt-get update -q && apt-get install -qy git ca-certificates
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/debian
       - run: bash .ci/run

@@ -8,8 +8,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with: {python-version: "3.12"}
       - run: pip install git+https://HOST/raftchaos.git     # name the repository of raftchaos
       - name: Start the service, and a peer with a proxy in front of it
@@ -22,7 +22,7 @@ jobs:
       - name: Show the report on the page of the job
         if: always()
         run: cat chaos.md >> "$GITHUB_STEP_SUMMARY"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: chaos

@@ -4,12 +4,12 @@ runs:
   using: composite
   steps:
     # Some clients that the tests install need a newer Node.js than Debian 12 has.
-    - uses: actions/setup-node@v4
+    - uses: actions/setup-node@v7
       with:
         node-version: 20
     - run: bash .ci/install-packages && apt-get install -qy ca-certificates bzip2
       shell: bash
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
     # The checkout belongs to the runner's user, but the container runs as root.
     - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       shell: bash
