@@ -83,6 +83,11 @@ def crds_command() -> None:
     metavar="DIR",
     help="Folder with the service account's token and ca.crt; default: this pod's service account.",
 )
+@click.option(
+    "--kubernetes-auth",
+    is_flag=True,
+    help="Authenticate to the peers with this pod's service account, in place of RAFTCHAOS_TOKEN.",
+)
 @click.option("--log-format", type=click.Choice(["console", "json"]), default="console", help="Log format.")
 @peer_option
 def run_command(
@@ -96,13 +101,14 @@ def run_command(
     discovery: Path | None,
     url: str,
     account: Path | None,
+    kubernetes_auth: bool,
     log_format: str,
     peers: str,
 ) -> None:
     """Run experiments that are applied to Kubernetes, until Ctrl-C or SIGTERM.
 
     The operator may be stopped at any moment: experiments continue, and it tracks them again after a restart. Only one
-    operator per namespace is active. The token for the raftchaos cluster is read from RAFTCHAOS_TOKEN.
+    operator per namespace is active. Without --kubernetes-auth, the token for the peers is read from RAFTCHAOS_TOKEN.
 
     \b
     Examples:
@@ -112,11 +118,14 @@ def run_command(
     import asyncio
 
     from raftchaos.cli.contexts import credentials_for
-    from raftchaos.cluster.client import Client
-    from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT
+    from raftchaos.cluster.client import Client, Credentials
+    from raftchaos.common.identity.service_accounts import PodAccount
+    from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT, Kubernetes, in_cluster_url
     from raftchaos.common.schema.names import SYSTEM_NAMESPACES
+    from raftchaos.common.system.clock import SystemClock
     from raftchaos.common.system.logs import set_up
     from raftchaos.operator.main import OperatorSettings, run_operator
+    from raftchaos.operator.peer_login import ServiceAccountLogin
     from raftchaos.operator.policy import OperatorPolicy
 
     target_limits = {
@@ -134,6 +143,9 @@ def run_command(
         discovery=discovery,
     )
     peer_addresses, credentials = credentials_for(peers)
+    if kubernetes_auth:
+        pod_account = PodAccount(Kubernetes(url or in_cluster_url(), settings.account))
+        credentials = Credentials(source=ServiceAccountLogin(pod_account, SystemClock()).credentials)
 
     async def run() -> None:
         # The operator retries by itself. A longer call would delay its cancellations, and could outlast its Lease.

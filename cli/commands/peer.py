@@ -88,6 +88,13 @@ from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, 
     "--token-file", metavar="FILE", type=click.Path(), help="File with the join token; default: RAFTCHAOS_JOIN_TOKEN."
 )
 @click.option(
+    "--kubernetes-auth",
+    is_flag=True,
+    default=None,
+    help="In the pods of deploy/kubernetes: join with the pod's service account in place of a token, and accept those "
+    "of other pods. The first pod of a StatefulSet founds the cluster if there has never been one.",
+)
+@click.option(
     "--tls-cert",
     metavar="FILE",
     type=click.Path(),

@@ -1,4 +1,4 @@
-"""The schema of the chart's values, with which Helm refuses a malformed objective before it installs anything."""
+"""The schema of the chart's values, with which Helm refuses malformed ones before it installs anything."""
 
 from __future__ import annotations
 
@@ -22,5 +22,24 @@ def helm_values_schema() -> str:
         fields["headers"]["additionalProperties"] = schema_of(SecretReference)
         for address in ("prometheus", "proxyUrl"):
             fields[address]["pattern"] = "^https?://[^@?#]+$"
-    properties = {"discover": discover, "objectives": objectives}
+    properties = {
+        "discover": discover,
+        "objectives": objectives,
+        "imagePullSecrets": {"type": "array", "items": _closed_object(name={"type": "string"})},
+        **dict.fromkeys(("voterPods", "operatorPods", "nodePods"), _pod_schema()),
+    }
     return json.dumps({"type": "object", "properties": properties}, indent=2) + "\n"
+
+
+def _pod_schema() -> dict[str, object]:
+    """Return the schema of the values for one kind of pod. The API server checks the details."""
+    return _closed_object(
+        tolerations={"type": "array", "items": {"type": "object"}},
+        nodeSelector={"type": "object", "additionalProperties": {"type": "string"}},
+        priorityClassName={"type": "string"},
+        resources=_closed_object(requests={"type": "object"}, limits={"type": "object"}),
+    )
+
+
+def _closed_object(**properties: object) -> dict[str, object]:
+    return {"type": "object", "properties": properties, "additionalProperties": False}

@@ -3,12 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated
+from enum import StrEnum
+from typing import Annotated, Final
 
 from msgspec import Meta, field
 
 from raftchaos.common import limits
 from raftchaos.common.records.record import Record
+
+NODE_LABEL: Final = "kubernetes-node"
+"""The label on a peer whose value is the name of the Kubernetes node that the peer runs on."""
+CONTROL_PLANE_LABEL: Final = "raftchaos.io/control-plane"
+"""The label that a peer on a control-plane node of Kubernetes gives itself. Its value is a `ControlPlane`."""
+
+
+class ControlPlane(StrEnum):
+    """How a Kubernetes node hosts the control plane. Either way, a fault on the node itself needs the node's name."""
+
+    DEDICATED = "dedicated"
+    """A taint keeps applications off the node, so the pods that do run there are spared too."""
+    SHARED = "shared"
+    """The node also runs applications, as in a cluster of one node. Their pods are targets like any other."""
 
 
 class TargetRule(Record, frozen=True, omit_defaults=True):

@@ -12,6 +12,7 @@ its own. A finalizer keeps a resource from being deleted before its faults are r
 - `admission` is the webhook that checks resources when they are applied. `server` serves the webhook along with health
   checks and `metrics`, and `webhook_config` maintains the webhook's certificate and secret key.
 - `validation` parses resources, `policy` limits what they may do, and `authorization` checks their authors' rights.
+- `peer_login` authenticates the operator to the cluster with its service account.
 - `objectives` applies the objectives of a ConfigMap.
 - `documents` converts resources to the documents that the cluster accepts.
 - `crds`, `schema` and `status` define the custom resources.

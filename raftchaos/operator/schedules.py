@@ -40,6 +40,7 @@ class ScheduleReconciler:
         self._client = client
         self._policy = policy
         self._authorizer = authorizer or ExperimentAuthorizer(server, policy.protected_namespaces)
+        self._caller_name: str | None = None
 
     async def sync(self, resource: ExperimentResource, now: float) -> ResourceStatus:
         """Create, update or end a resource's schedule, and return the resource's new status.
@@ -66,7 +67,9 @@ class ScheduleReconciler:
             schedule = None
             if status.phase is ResourcePhase.SCHEDULED and status.observed_generation == generation:
                 schedule = await self._fetch_schedule(resource)
-            if schedule is None:
+            if schedule is not None:
+                schedule = await self._take_ownership(schedule)
+            else:
                 experiment, scenarios = await prepare_submission(self._server, resource.manifest, self._policy)
                 impersonation = await self._authorizer.authorize_start(resource.manifest, experiment, scenarios)
                 experiment["metadata"]["name"] = resource.schedule_name
@@ -95,6 +98,16 @@ class ScheduleReconciler:
             start_time=format_timestamp(reported_firing.at_ms / 1000) if reported_firing else None,
             verdict=Verdict(concluded_firing.outcome) if concluded_firing else None,
         )
+
+    async def _take_ownership(self, schedule: ScheduleView) -> ScheduleView:
+        """Make the operator the owner of an active schedule, which would otherwise end with its owner's token."""
+        if schedule.suspended:
+            return schedule
+        if self._caller_name is None:
+            self._caller_name = (await self._client.session()).name
+        if schedule.saved_by == self._caller_name:
+            return schedule
+        return await self._client.resume_schedule(schedule.name)
 
     async def _revocation_message(self, resource: ExperimentResource) -> str | None:
         """Return a message if the user who applied the resource has lost a required permission, or else None."""

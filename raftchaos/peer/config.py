@@ -94,6 +94,8 @@ class PeerSettings:
     """The number of voters that the cluster wants, if this peer founds it. None stands for the default."""
     token_file: Path | None = None
     """The file that holds the token for joining a cluster. It is not needed if `RAFTCHAOS_JOIN_TOKEN` is set."""
+    kubernetes_auth: bool = False
+    """Whether this pod joins with its service account, and as a voter accepts the service accounts of other pods."""
     tls_cert: Path | None = None
     """A user-supplied certificate, which requires `tls_key` and `tls_ca`. If set, the cluster creates no CA."""
     tls_key: Path | None = None
@@ -288,6 +290,10 @@ def _check_identity(settings: PeerSettings) -> None:
         raise UsageError("--tls-cert, --tls-key and --tls-ca must be given together")
     if any(tls_files) and settings.insecure:
         raise UsageError("--tls-cert and --insecure cannot be used together")
+    if settings.kubernetes_auth and (any(tls_files) or settings.insecure):
+        raise UsageError("--kubernetes-auth needs the cluster's own CA, so it excludes --tls-cert and --insecure")
+    if settings.kubernetes_auth and not settings.join:
+        raise UsageError("found --kubernetes-auth without --join", hint="add --join with the Service of the voters")
     if not 1 <= settings.certificate_seconds <= _MAX_CERTIFICATE_SECONDS:
         raise UsageError(
             f"found certificate-seconds {settings.certificate_seconds:g}, expected 1 to {_MAX_CERTIFICATE_SECONDS:g}"

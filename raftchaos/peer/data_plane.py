@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.identity.usage_lock import TaskOwners
-from raftchaos.common.network.kubernetes import NODE_LABEL
+from raftchaos.common.node_selection import NODE_LABEL
 from raftchaos.common.system.clock import Clock
 from raftchaos.faults.base import Host
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor, reaper_command, reaper_lock_path

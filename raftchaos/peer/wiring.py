@@ -27,7 +27,7 @@ from raftchaos.common.errors import Halted, HostEnvironmentError, Refused
 from raftchaos.common.identity.unix_socket import describe_peer, server_socket_path
 from raftchaos.common.identity.usage_lock import TaskOwners
 from raftchaos.common.network.address import parse_address
-from raftchaos.common.network.kubernetes import NODE_LABEL
+from raftchaos.common.node_selection import NODE_LABEL
 from raftchaos.common.system.clock import Clock
 from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import read_inventory
@@ -64,10 +64,10 @@ from raftchaos.peer.health.drift_check import DriftChecker
 from raftchaos.peer.health.processes import PeerProcesses
 from raftchaos.peer.health.readiness import ReadinessMonitor
 from raftchaos.peer.health.reports import HealthReports
-from raftchaos.peer.kubernetes.orphan_cleanup import revert_for_lost_nodes
+from raftchaos.peer.kubernetes.duties import KubernetesDuties
 from raftchaos.peer.lifecycle.address_book import keep_address_book
 from raftchaos.peer.lifecycle.handover import Handover
-from raftchaos.peer.lifecycle.join import advertised_address, wait_for_membership
+from raftchaos.peer.lifecycle.join import advertised_address, request_join, wait_for_membership
 from raftchaos.peer.lifecycle.join_hint import startup_message
 from raftchaos.peer.lifecycle.owned_tasks import cancel_abandoned_tasks
 from raftchaos.peer.lifecycle.peer_replica import PeerReplica
@@ -116,7 +116,6 @@ class Peer:
         self.machine = machine
         self._clock = clock
         self.shutdown_monitor = ShutdownMonitor(directory, replica, machine)
-        data_dir = settings.data_dir
         # The values that `_on_applied` saw when it last updated the Raft addresses of the other peers.
         self._last_nodes: object = {}
         self._last_configuration_index = 0
@@ -181,7 +180,7 @@ class Peer:
         self.lease_renewer = LeaseRenewer(
             peer_context, health=lambda: self.readiness.degraded_reasons(), reverting=lambda: self.agent.reverting()
         )
-        self.halts = LocalHalts(data_dir, peer_context)
+        self.halts = LocalHalts(settings.data_dir, peer_context)
         self.agent = Agent(peer_context, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer_context)
         self._certificate_manager: CertificateManager | None = None
@@ -222,7 +221,9 @@ class Peer:
         self.drift_checker = DriftChecker(self.executor, self.lease_renewer.has_lease)
         self.feed = EventFeed(machine.events)
         self.health_reports = HealthReports(peer_context, self._own_warnings)
+        self._kubernetes = KubernetesDuties(settings, peer_context)
         self._api_backend = PeerBackend(
+            service_accounts=self._kubernetes.account_reviewer,
             peer=peer_context,
             replica=replica,
             agent=self.agent,
@@ -299,7 +300,7 @@ class Peer:
             directory=self._identity.directory_id,
             raft_address=advertised_address(settings.raft_listen, settings.advertise),
             api_address=advertised_address(settings.listen, settings.advertise),
-            labels=settings.label,
+            labels=settings.label | self._kubernetes.labels,
             capabilities=list(self.executor.types),
             proxies=list(self.proxies.names()),
             version=VERSION,
@@ -319,6 +320,9 @@ class Peer:
         """
         nodes = self.machine.state.nodes
         outcome = await request_rejoin(self._settings, self._identity.directory_id, nodes, tls_identity)
+        if outcome is RejoinOutcome.CERTIFICATE_EXPIRED and self._settings.kubernetes_auth:
+            await request_join(self._settings, self._identity, tls_identity)  # Its service account vouches for it.
+            return RejoinOutcome.ACCEPTED
         if outcome.is_removed_for_good and self._certificate_manager is not None:
             self._certificate_manager.delete_keys()
         return outcome
@@ -394,6 +398,7 @@ class Peer:
             for coroutine in (
                 *self.data_plane.background_tasks(),
                 *self.monitoring.background_tasks(),
+                *self._kubernetes.background_tasks(),
                 self.capability_checker.run(),
                 self.service_lookup.run(),
                 self.inventory_publisher.run(),
@@ -417,11 +422,6 @@ class Peer:
                 self._join_and_register(),
             ):
                 group.create_task(coroutine)
-            if NODE_LABEL in self._settings.label:
-                orphan_cleanup = revert_for_lost_nodes(
-                    self._settings.name, lambda: self.machine.state.nodes, self.replica.read_barrier
-                )
-                group.create_task(orphan_cleanup)
             if self._certificate_manager is not None:
                 group.create_task(self._certificate_manager.run())
                 group.create_task(self._show_join_hint())
@@ -437,8 +437,11 @@ class Peer:
     async def _join_and_register(self) -> None:
         await wait_for_membership(self._settings, self._directory, self.replica, self._tls_identity)
         async with asyncio.TaskGroup() as group:
-            group.create_task(self.registration.run())
             group.create_task(self.rejoiner.run())
+            if (node_role := self._kubernetes.node_role) is not None:
+                await node_role.load()
+                group.create_task(node_role.watch())
+            group.create_task(self.registration.run())
 
     async def _show_join_hint(self) -> None:
         """Show how other peers can join, if this peer is the only voter.
@@ -446,7 +449,7 @@ class Peer:
         A join token is a secret, so it is printed only to a terminal. Without a terminal, the command that creates a
         token is logged instead.
         """
-        if list(self.replica.status().quorum.voters) != [self._settings.name]:
+        if list(self.replica.status().quorum.voters) != [self._settings.name] or self._settings.kubernetes_auth:
             return
         if sys.stdout is None or not sys.stdout.isatty():
             LOGGER.info("to let others join, run `raftchaos token create --join` on this machine")

@@ -60,7 +60,7 @@ async def _ask_random_peer(machine: Machine, handle: Callable[[PeerProcess], Awa
 async def request_join_once(settings: Settings, identity: StoredIdentity, keys: None = None) -> dict[str, Any]:
     """Ask a random peer to admit this machine, and raise the error if it refuses.
 
-    This replaces `join._request_join`. Simulated peers have no keys.
+    This replaces `join.request_join`. Simulated peers have no keys.
     """
     machine = settings.machine
     host = machine.name

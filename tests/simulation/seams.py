@@ -100,7 +100,7 @@ def installed(
             mock.patch.object(os, "fsync", sync),
             mock.patch.object(os, "fdatasync", sync),
             mock.patch.object(hard_state, "file_identity", file_identity),
-            mock.patch.object(join, "_request_join", request_join_once),
+            mock.patch.object(join, "request_join", request_join_once),
             mock.patch.object(handshake, "time", types.SimpleNamespace(monotonic=lambda: 0.0)),
         ):
             yield

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import zlib
 from typing import Any
 
@@ -17,3 +18,17 @@ def apply_partition(pods: PodCluster, name: str, *, seconds: float, **spec: Any)
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": name}}
     manifest = {**document, "spec": {"targetNodes": {"names": [pods.node_name]}, "steps": [step], **spec}}
     pods.apply(manifest)
+
+
+def run_experiment(pods: PodCluster, name: str) -> str:
+    """Run a short experiment, which needs an operator, a quorum and the node's peer, and return its task's ID."""
+    pods.kubectl("delete", "chaos", name, "--ignore-not-found")
+    apply_partition(pods, name, seconds=1)
+    pods.kubectl("wait", f"chaos/{name}", "--for=condition=Complete", "--timeout=2m")
+    status = pods.read("chaos", name)["status"]
+    assert status["phase"] == "Completed", status
+    return str(status["taskId"])
+
+
+def task_ids(pods: PodCluster) -> set[str]:
+    return {task["id"] for task in json.loads(pods.peer("task", "list", "-o", "json"))["tasks"]}

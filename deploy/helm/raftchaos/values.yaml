@@ -1,6 +1,9 @@
 # The image of your registry; see docs/guides/kubernetes.md.
 image: raftchaos:0.5.0
 
+# Secrets for that registry, such as [{name: registry}]. Create them in the namespaces raftchaos and raftchaos-nodes.
+imagePullSecrets: []
+
 # Peers that vote: 1, 3, 5 or 7. One is enough to try it; three survive the loss of one.
 # To go beyond three later, or back, also run `raftchaos autopilot set --voters N`.
 voters: 3
@@ -10,6 +13,16 @@ operators: 2
 
 # A privileged peer on every node, which injects faults into pods.
 nodes: true
+
+# Where the voters, the operators and the peers on the nodes run, and with which resources. `nodeSelector` and `resources`
+# are merged into those of deploy/kubernetes. `tolerations` replaces them; by default, the peers on the nodes tolerate all taints.
+voterPods: {}
+operatorPods: {}
+nodePods: {}
+#  tolerations: [{key: dedicated, operator: Exists}]
+#  nodeSelector: {pool: staging}
+#  priorityClassName: chaos
+#  resources: {requests: {cpu: 100m}, limits: {memory: 2Gi}}
 
 # Find what can run out in this Prometheus, and forecast it; see docs/guides/resources.md.
 # discover:

@@ -1,4 +1,4 @@
-# The voters of the cluster of peers. The first creates the cluster; the others join it by the secret raftchaos-join.
+# The voters of the cluster of peers. The first founds the cluster, and the others join it with their service account.
 apiVersion: v1
 kind: Service
 metadata: {name: raftchaos, namespace: raftchaos}
@@ -12,7 +12,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: raftchaos, namespace: raftchaos, labels: {app.kubernetes.io/name: raftchaos}}
 spec:
-  replicas: 1 # voters
+  replicas: 1
   serviceName: raftchaos
   # A voter is ready only with a quorum, so none may wait for another to be ready. Updates still go one pod at a time.
   podManagementPolicy: Parallel
@@ -21,6 +21,7 @@ spec:
     metadata: {labels: {app.kubernetes.io/name: raftchaos}}
     spec:
       serviceAccountName: raftchaos
+      nodeSelector: {kubernetes.io/os: linux}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -36,25 +37,29 @@ spec:
         - name: peer
           image: raftchaos:0.5.0
           command: [/bin/sh, -c]
-          args: # only the first creates a cluster, and only while there is no token to join one
+          args:
             - |
               # A peer refuses keys that its group can read. Some storage drivers apply fsGroup whatever the policy says.
               [ ! -d /data/peer ] || chmod -R go= /data/peer
-              join=raftchaos-0
-              [ "$HOSTNAME" != raftchaos-0 ] || join=${RAFTCHAOS_JOIN_TOKEN:+raftchaos-1}
               exec raftchaos peer --name "$HOSTNAME" --data-dir /data/peer \
                 --listen 0.0.0.0:7480 --raft-listen 0.0.0.0:7481 --advertise "$HOSTNAME.raftchaos.raftchaos.svc" \
-                ${join:+--join "$join.raftchaos.raftchaos.svc:7480"}
-          env:
-            - name: RAFTCHAOS_JOIN_TOKEN
-              valueFrom: {secretKeyRef: {name: raftchaos-join, key: token, optional: true}}
+                --kubernetes-auth --join raftchaos.raftchaos.svc:7480
           ports: [{name: api, containerPort: 7480}, {name: raft, containerPort: 7481}]
+          # A peer listens only once it has joined, for which it may have to wait for the first pod.
+          startupProbe: {httpGet: {path: /healthz, port: api, scheme: HTTPS}, timeoutSeconds: 5, periodSeconds: 2, failureThreshold: 300}
           livenessProbe: {httpGet: {path: /healthz, port: api, scheme: HTTPS}, timeoutSeconds: 5, periodSeconds: 10, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /readyz, port: api, scheme: HTTPS}, timeoutSeconds: 5, periodSeconds: 2}
+          # If the protocol has changed, a new voter has no quorum until the rolling update has replaced most of the others.
+          readinessProbe: {httpGet: {path: "/readyz?upgrading=pass", port: api, scheme: HTTPS}, timeoutSeconds: 5, periodSeconds: 2}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           resources: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 1Gi}}
-          volumeMounts: [{name: data, mountPath: /data}, {name: tmp, mountPath: /tmp}]
-      volumes: [{name: tmp, emptyDir: {}}] # for the socket by which `kubectl exec` needs no token
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
+            - {name: token, mountPath: /var/run/secrets/raftchaos.io, readOnly: true}
+      volumes:
+        - {name: tmp, emptyDir: {}} # for the socket by which `kubectl exec` needs no token
+        - name: token # with which the pod proves to the peers who it is; the kubelet renews it
+          projected: {sources: [{serviceAccountToken: {audience: raftchaos, path: token}}]}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}

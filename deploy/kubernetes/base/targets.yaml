@@ -13,7 +13,7 @@ rules:
   - {apiGroups: [""], resources: [services], verbs: [get, list]}
   # Ask whether who has applied an experiment may have others where it reaches.
   - {apiGroups: [authorization.k8s.io], resources: [subjectaccessreviews], verbs: [create]}
-  # Find pods by their labels, and see whether they allow faults.
+  # Find pods by their labels, and see whether they allow faults, and on which node a joining observer runs.
   - {apiGroups: [""], resources: [pods], verbs: [list]}
   # See which nodes have the labels of a nodeSelector.
   - {apiGroups: [""], resources: [nodes], verbs: [list]}

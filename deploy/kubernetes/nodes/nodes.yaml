@@ -30,7 +30,7 @@ rules:
   - apiGroups: [apps]
     resources: [deployments/scale, replicasets/scale, statefulsets/scale]
     verbs: [get, patch]
-  # node_cordon and node_drain mark the node as unschedulable.
+  # node_cordon and node_drain mark the node as unschedulable. A peer also checks whether it is on the control plane.
   - {apiGroups: [""], resources: [nodes], verbs: [get, patch]}
   # node_drain asks pods to go, as far as their disruption budgets allow.
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
@@ -56,6 +56,22 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: raftchaos-node}
 subjects:
   - {kind: ServiceAccount, name: raftchaos-node, namespace: raftchaos-nodes}
 ---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: raftchaos-access-observers, namespace: raftchaos}
+rules:
+  # Join as an observer, under the name of the pod's node; see ../base/access.yaml.
+  - {apiGroups: [access.raftchaos.io], resources: [peers], verbs: [join-as-observer]}
+  # Learn which CA the peers have.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [raftchaos-authorities], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: raftchaos-access-observers, namespace: raftchaos}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: raftchaos-access-observers}
+subjects:
+  - {kind: ServiceAccount, name: raftchaos-node, namespace: raftchaos-nodes}
+---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: raftchaos-node, namespace: raftchaos-nodes}
@@ -65,6 +81,8 @@ spec:
     metadata: {labels: {app.kubernetes.io/name: raftchaos-node}}
     spec:
       serviceAccountName: raftchaos-node
+      nodeSelector: {kubernetes.io/os: linux}
+      tolerations: [{operator: Exists}] # a control-plane node gets a fault only if it is selected by name
       hostPID: true # to see the processes of pods
       hostNetwork: true # so that its address stays
       dnsPolicy: ClusterFirstWithHostNet
@@ -76,12 +94,10 @@ spec:
             - |
               exec raftchaos peer --observer --name "$(echo "$NODE" | tr . -)" --label kubernetes-node="$NODE" \
                 --listen 0.0.0.0:7480 --raft-listen 0.0.0.0:7481 --advertise "$ADDRESS" \
-                --data-dir /data/peer --join raftchaos-0.raftchaos.raftchaos.svc:7480
+                --data-dir /data/peer --kubernetes-auth --join raftchaos.raftchaos.svc:7480
           env:
             - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
             - {name: ADDRESS, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
-            - name: RAFTCHAOS_JOIN_TOKEN
-              valueFrom: {secretKeyRef: {name: raftchaos-join, key: token}}
           ports: [{name: api, containerPort: 7480}, {name: raft, containerPort: 7481}]
           readinessProbe: {httpGet: {path: /readyz, port: api, scheme: HTTPS}, timeoutSeconds: 5, periodSeconds: 2}
           securityContext: {privileged: true, runAsUser: 0}
@@ -90,7 +106,10 @@ spec:
             - {name: data, mountPath: /data}
             - {name: run, mountPath: /run/raftchaos} # notes of active faults, should somebody empty /data
             - {name: pods, mountPath: /var/lib/kubelet/pods, mountPropagation: HostToContainer} # their volumes
+            - {name: token, mountPath: /var/run/secrets/raftchaos.io, readOnly: true}
       volumes:
         - {name: data, hostPath: {path: /var/lib/raftchaos, type: DirectoryOrCreate}}
         - {name: run, hostPath: {path: /run/raftchaos, type: DirectoryOrCreate}}
         - {name: pods, hostPath: {path: /var/lib/kubelet/pods}}
+        - name: token # with which the pod proves to the peers who it is; the kubelet renews it
+          projected: {sources: [{serviceAccountToken: {audience: raftchaos, path: token}}], defaultMode: 0400}

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import ssl
 import time
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
@@ -47,6 +48,8 @@ class Credentials(Struct, frozen=True):
     """If set, connect only through this Unix socket, which is accessible only to the user who runs the peer."""
     insecure: bool = False
     """Whether to use plain HTTP and trust any server, for peers that run with `--insecure`."""
+    source: Callable[[], Awaitable[Credentials]] | None = None
+    """For credentials that are renewed, the function that returns the current ones before each request."""
 
     def __repr__(self) -> str:
         if self.token:
@@ -79,7 +82,13 @@ class EndpointResolver:
     def __init__(self, credentials: Credentials | None) -> None:
         self._credentials = credentials
         self._tls: ssl.SSLContext | None = None
+        self._tls_authorities = ""  # The `Credentials.authorities` for which `_tls` was created.
         self._usage_locks: dict[Path, UsageLock] = {}
+
+    @property
+    def has_renewed_credentials(self) -> bool:
+        """Whether the credentials change, so that a result of `resolve` is good for only one request."""
+        return self._credentials is not None and self._credentials.source is not None
 
     def close(self) -> None:
         """Let the temporary peers that this client has called stop."""
@@ -105,6 +114,8 @@ class EndpointResolver:
             Refused: The peer belongs to another cluster.
         """
         credentials = self._credentials
+        if credentials is not None and credentials.source is not None:
+            credentials = await credentials.source()
         if credentials is not None and not credentials.insecure and credentials.socket is None:
             headers = {"Authorization": f"Bearer {credentials.token}"} if credentials.token else {}
             return HttpEndpoint(address, tls=await self._tls_context(address, credentials)), headers
@@ -119,7 +130,7 @@ class EndpointResolver:
             nearest_peer = min(addresses, key=lambda peer: abs(parse_address(peer)[1] - port), default="")
             suggestion = f"your peer is at {nearest_peer}" if nearest_peer else None
             details = {"meant": nearest_peer} if nearest_peer else {}  # The address that the user probably meant.
-            if is_local and not await _is_listening(address):
+            if is_local and not await is_listening(address):
                 raise NotSentError(f"{address}: no peer is running there", hint=suggestion, details=details)
             raise NotSentError(
                 f"you do not run a peer at {address}, and you have not logged in to that address",
@@ -134,17 +145,19 @@ class EndpointResolver:
     async def _tls_context(self, address: str, credentials: Credentials) -> ssl.SSLContext:
         if credentials.context is not None:
             return credentials.context
-        if self._tls is None:
+        if self._tls is None or self._tls_authorities != credentials.authorities:
             from raftchaos.common.identity.tls import client_context
 
             authorities = credentials.authorities.encode()
             if not authorities:
                 authorities = await fetch_authority(address, credentials.fingerprint)
             self._tls = client_context(authorities, credentials.certificate)
+            self._tls_authorities = credentials.authorities
         return self._tls
 
 
-async def _is_listening(address: str) -> bool:
+async def is_listening(address: str) -> bool:
+    """Return whether a port on this machine or in its local network accepts connections."""
     with contextlib.suppress(OSError):
         async with asyncio.timeout(_LOCAL_CONNECT_TIMEOUT_SECONDS):
             _, writer = await asyncio.open_connection(*parse_address(address))

@@ -218,7 +218,7 @@ class Transport:
 
         Finding a local peer takes a test connection, which costs both sides about as much as a request.
         """
-        if address in self._resolved:
+        if address in self._resolved and not self._endpoints.has_renewed_credentials:
             endpoint, headers = self._resolved[address]
             if self._pool.has_idle_connection(endpoint):
                 return endpoint, headers

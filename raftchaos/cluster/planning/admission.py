@@ -24,6 +24,7 @@ from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.hints import Hint, InspectWith
+from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import pack
 from raftchaos.common.text import clip, join_names, shorten_message
 from raftchaos.experiments.state import targeting
@@ -474,11 +475,17 @@ def _explain_no_match(nodes: dict[str, Node], orchestration: ResolvedOrchestrati
     """Explain why the experiment's target rule selected no node."""
     rule = orchestration.targets
     if matching := sorted(name for name, node in nodes.items() if targeting.matches(node, rule)):
-        return join_names([f"{name} is {targeting.unavailable_reason(nodes[name])}" for name in matching])
+        return join_names([f"{name} is {_reason_for_omission(nodes[name], rule)}" for name in matching])
     if rule.selector:
         selector_text = ", ".join(f"{key}={rule.selector[key]}" for key in sorted(rule.selector))
         return f"the selector {clip(selector_text, 200)} matches no node"
     return "no node is registered"
+
+
+def _reason_for_omission(node: Node, rule: TargetRule) -> str | None:
+    if targeting.is_spared(node, rule):
+        return "a control-plane node that is not selected by name"
+    return targeting.unavailable_reason(node)
 
 
 def _format_limit(limit: int | None) -> str:

@@ -28,8 +28,6 @@ SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 HTTP_NOT_FOUND: Final = 404
 """The HTTP status for a resource that does not exist."""
 JSON_PATCH: Final = "application/json-patch+json"
-NODE_LABEL: Final = "kubernetes-node"
-"""The label on a peer whose value is the name of the Kubernetes node that the peer runs on."""
 CONSENT_ANNOTATION: Final = "raftchaos.io/chaos"
 """The annotation that opts a namespace, a pod or a node in to faults. Its value must be `enabled`."""
 STATIC_POD_ANNOTATION: Final = "kubernetes.io/config.hash"

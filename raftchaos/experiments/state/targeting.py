@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from raftchaos.common import limits
-from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.node_selection import CONTROL_PLANE_LABEL, NODE_LABEL, TargetRule
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.state.statuses import CoordinationMode
@@ -47,12 +47,21 @@ def select_nodes(nodes: Mapping[str, Node], orchestration: ResolvedOrchestration
     if rule.names:
         return _select_by_name(nodes, rule.names)
     names = [name for name in schedulable_nodes(nodes) if matches(nodes[name], rule)]
+    names = [name for name in names if not is_spared(nodes[name], rule)]
     if orchestration.service_nodes is not None:
         names = [name for name in names if name in orchestration.service_nodes]
     count = selection_size(rule, len(names))
     if count is not None and orchestration.mode is not CoordinationMode.PEER_TO_PEER:
         names = sort_by_hash(orchestration.seed, names)[:count]
     return NodeSelection(tuple(sorted(names)))
+
+
+def is_spared(node: Node, rule: TargetRule) -> bool:
+    """Return whether a node belongs to Kubernetes' control plane, and the rule has not named it.
+
+    A selector with the name of the Kubernetes node counts as naming it.
+    """
+    return CONTROL_PLANE_LABEL in node.labels and node.name not in rule.names and NODE_LABEL not in rule.selector
 
 
 def selection_size(rule: TargetRule | PodRule, matching_count: int) -> int | None:

@@ -27,10 +27,10 @@ from raftchaos.common import limits
 from raftchaos.common.counters.rolling_counter import PerMinuteCounter
 from raftchaos.common.errors import Forbidden, TooManyFailures, Unauthenticated
 from raftchaos.common.http_server.fair_queue import CpuBudget
-from raftchaos.common.identity.callers import CALLER, CERTIFICATE, INSECURE, SOCKET, TOKEN, Caller
+from raftchaos.common.identity.callers import CALLER, CERTIFICATE, INSECURE, SERVICE_ACCOUNT, SOCKET, TOKEN, Caller
 from raftchaos.common.identity.roles import Role
 from raftchaos.common.identity.subjects import PEER, peer_mismatch, subject_of
-from raftchaos.common.identity.tokens import parse_api_token, verify_secret
+from raftchaos.common.identity.tokens import API_PREFIX, parse_api_token, verify_secret
 from raftchaos.common.network.address import is_ip_address
 from raftchaos.common.system import portability
 from raftchaos.common.system.clock import Clock
@@ -61,8 +61,11 @@ class ListenerPolicy:
 def has_valid_credentials(caller: Caller, state: ClusterState, clock: Clock) -> bool:
     """Return whether the caller's credentials are still valid.
 
-    A token must be neither revoked nor expired. A calling peer must still be a member of the cluster.
+    A token must be neither revoked nor expired. A calling peer must still be a member of the cluster. Only
+    Kubernetes can confirm a service account, so its review counts for one response, and not for a stream.
     """
+    if caller.auth_method == SERVICE_ACCOUNT:
+        return False
     if caller.token:
         token = state.access.tokens.get(caller.token)
         return token is not None and token.expires_ms > clock.wall() * 1000
@@ -139,7 +142,7 @@ class Guard:
             if allows_metrics_scrapers and self._presents_token(request):
                 hosts = hosts | {_host_of(f"//{request.headers.get('Host', '')}")}
             check_same_origin(request, hosts)
-            caller = self._authenticate(request, role)
+            caller = await self._authenticate(request, role)
             if caller is not None:
                 self._on_authenticated(request, caller.key)
             needs_no_credentials = role is Role.OPEN or (allows_metrics_scrapers and self._may_scrape(request))
@@ -169,7 +172,7 @@ class Guard:
         checks_tokens = not (self._policy.local or self._policy.insecure)
         return checks_tokens and bool(request.headers.get("Authorization", "").split())
 
-    def _authenticate(self, request: web.Request, role: Role) -> Caller | None:
+    async def _authenticate(self, request: web.Request, role: Role) -> Caller | None:
         """Return the caller, or None if the request has no credentials. Raise Unauthenticated if they are invalid."""
         if self._policy.local:
             return self._caller_from_socket(request)
@@ -178,7 +181,7 @@ class Guard:
             return Caller("anonymous", Role.ADMIN, address, INSECURE)
         authorization = request.headers.get("Authorization", "").split()
         if authorization:
-            caller = self._caller_from_token(authorization, address)
+            caller = await self._caller_from_token(authorization, address)
         elif request.transport is not None and (certificate := request.transport.get_extra_info("peercert")):
             caller = self._caller_from_certificate(certificate, address)
             subject = subject_of(certificate)
@@ -201,9 +204,15 @@ class Guard:
             raise Forbidden(f"this socket belongs to the user with uid {os.geteuid()}, but the caller has uid {uid}")
         return Caller(os_user_name(uid), Role.ADMIN, "", SOCKET)
 
-    def _caller_from_token(self, authorization: Sequence[str], address: str) -> Caller | None:
+    async def _caller_from_token(self, authorization: Sequence[str], address: str) -> Caller | None:
         if len(authorization) != 2 or authorization[0].lower() != "bearer":
             return None
+        service_accounts = self._services.service_accounts
+        if service_accounts is not None and not authorization[1].startswith(API_PREFIX):
+            try:
+                return await service_accounts.authenticate_operator(authorization[1], address)
+            except Unauthenticated as error:
+                self._reject(address, error)
         # A token may be followed by "@" and the fingerprint of the cluster's certificate authority.
         id_and_secret = parse_api_token(authorization[1].partition("@")[0])
         if id_and_secret is None:

@@ -54,6 +54,7 @@ from raftchaos.peer.health.processes import PeerProcesses
 from raftchaos.peer.health.readiness import ReadinessMonitor
 from raftchaos.peer.health.reports import HealthReports
 from raftchaos.peer.health.score import NodeHealth
+from raftchaos.peer.kubernetes.account_review import AccountReviewer
 from raftchaos.peer.kubernetes.pod_lookup import resolve_pods
 from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.peer.objectives.collector import Collector
@@ -109,6 +110,7 @@ class PeerBackend:
     queries: QueryProcess
     reloader: Reloader
     discovery: Discovery
+    service_accounts: AccountReviewer | None
 
     def __post_init__(self) -> None:
         # The following members of `PeerServices` need no wrapper method. `SingleFlight` lets concurrent callers share

@@ -37,6 +37,7 @@ from raftchaos.cluster.task_records.task_history import TaskRecord
 from raftchaos.common.errors import UsageError, error_from_code
 from raftchaos.common.events import Event
 from raftchaos.common.hints import HINT_KEYS, decode_hint
+from raftchaos.common.identity.callers import Caller
 from raftchaos.common.network.address import HTTPS_PREFIX
 from raftchaos.experiments.results.tasks import PlannedMetricProbe
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
@@ -236,6 +237,18 @@ class AdmissionServices(Protocol):
         ...
 
 
+class ServiceAccountServices(Protocol):
+    """The authentication of pods by their service accounts. Methods raise `Unauthenticated`, `Forbidden` or `Busy`."""
+
+    async def authenticate_operator(self, token: str, address: str) -> Caller:
+        """Return the caller that presents a pod's token in a request to the API."""
+        ...
+
+    async def authenticate_joiner(self, token: str, body: JoinBody, address: str) -> Caller:
+        """Return the caller that presents a pod's token in a join request, if it may join as it asks to."""
+        ...
+
+
 class TemporaryProxyServices(Protocol):
     """The proxies that exist only for as long as their *owner*, a client on this machine, renews them."""
 
@@ -414,6 +427,11 @@ class PeerServices(Protocol):
     @property
     def admission(self) -> AdmissionServices:
         """The admission of joining peers."""
+        ...
+
+    @property
+    def service_accounts(self) -> ServiceAccountServices | None:
+        """The authentication of pods, or None unless this is a voter with `--kubernetes-auth`."""
         ...
 
     @property

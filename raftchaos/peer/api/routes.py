@@ -411,5 +411,12 @@ ROUTES: Final[tuple[Route, ...]] = (
     Route("GET", "/console/{file}", Role.OPEN, console.file, media_type=OCTET_STREAM),
     Route("GET", "/metrics", Role.VIEWER, queries.metrics, media_type="text/plain", allows_metrics_scrapers=True),
     Route(method="GET", path="/healthz", role=Role.OPEN, handler=queries.healthz, response_type=cluster.HealthCheck),
-    Route(method="GET", path="/readyz", role=Role.OPEN, handler=queries.readyz, response_type=cluster.HealthCheck),
+    Route(
+        method="GET",
+        path="/readyz",
+        role=Role.OPEN,
+        handler=queries.readyz,
+        response_type=cluster.HealthCheck,
+        query={"upgrading": "with `pass`, also return 200 while most voters have another protocol between peers"},
+    ),
 )

@@ -1,5 +1,9 @@
 """The additional duties of a peer in Kubernetes.
 
+- `duties` connects those that run all the time.
+- `account_review` authenticates joining peers and operators by their service accounts.
+- `authority_publisher` tells those pods which CA to trust.
+- `node_role` finds out whether the peer's node belongs to the control plane.
 - `pod_lookup` resolves the pod rules of an experiment to pods.
 - `workload_targets` derives such rules from a `service` that runs in pods.
 - `request_authorization` checks that a user may access what their probes, hooks and loads contact.

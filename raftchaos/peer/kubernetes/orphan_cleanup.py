@@ -11,7 +11,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from raftchaos.common.errors import NoQuorum, RaftchaosError
-from raftchaos.common.network.kubernetes import NODE_LABEL, Kubernetes, in_cluster_url
+from raftchaos.common.network.kubernetes import Kubernetes, in_cluster_url
+from raftchaos.common.node_selection import NODE_LABEL
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.faults.kubernetes import remote_journal
 

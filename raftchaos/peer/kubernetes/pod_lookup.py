@@ -4,7 +4,8 @@ A *pod rule* selects pods by namespace, labels, service or name. The Kubernetes 
 rule. The targets are chosen among the pods that are running and have opted in to faults. The choice depends on the
 experiment's seed, so it is reproducible.
 
-A pod can be targeted only if a peer runs on the pod's Kubernetes node.
+A pod can be targeted only if a peer runs on the pod's Kubernetes node. On a node that is dedicated to the control
+plane, the pod or the node must also be selected by name.
 
 The *default rule* stands in for a missing target (`raftchaos.experiments.validation.default_pods`). Its author has
 asked for no pod in particular, so it passes over the pods that another rule would be refused for.
@@ -25,7 +26,6 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.network.kubernetes import (
     CONSENT_ANNOTATION,
     HTTP_NOT_FOUND,
-    NODE_LABEL,
     Json,
     Kubernetes,
     consent_annotation,
@@ -37,11 +37,19 @@ from raftchaos.common.network.kubernetes import (
     list_pods,
     long_running_containers,
 )
+from raftchaos.common.node_selection import CONTROL_PLANE_LABEL, NODE_LABEL, ControlPlane, TargetRule
 from raftchaos.common.records.record import pack
 from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
-from raftchaos.experiments.state.targeting import matches, max_nodes, schedulable_nodes, selection_size, sort_by_hash
+from raftchaos.experiments.state.targeting import (
+    is_spared,
+    matches,
+    max_nodes,
+    schedulable_nodes,
+    selection_size,
+    sort_by_hash,
+)
 from raftchaos.faults.discovery.workloads import pods_named
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
@@ -53,6 +61,7 @@ from raftchaos.proxy.spec.kubelet_probes import GRPC_HEALTH_PATH, KUBELET_USER_A
 _LOOKUP_TIMEOUT_SECONDS: Final = 10.0
 """The time limit for all API requests of one experiment."""
 _NODE_PEERS_HINT: Final = "apply the manifests in deploy/kubernetes/nodes, which start a peer on each node"
+_HOSTNAME_LABEL: Final = "kubernetes.io/hostname"
 _NAME_LABEL: Final = "app.kubernetes.io/name"
 _OWN_POD_NAMES: Final = frozenset({"raftchaos", "raftchaos-node", "raftchaos-operator"})
 """The values of `_NAME_LABEL` on the pods of deploy/kubernetes: the voters, the observers and the operators."""
@@ -130,6 +139,7 @@ def _resolve_steps(
                 namespace, candidates, ports = _fetch_candidates(server, rule)
                 if step.services:
                     candidates = _narrow_to_services(step, rule, candidates, fetch_workloads(rule.namespace).services)
+                candidates = _spare_control_plane(candidates, rule, orchestration.targets, nodes)
                 pods_by_rule[key] = choose_pods(
                     rule,
                     namespace,
@@ -200,6 +210,32 @@ def _narrow_to_services(
     return pods
 
 
+def _spare_control_plane(
+    pods: Sequence[Json], rule: PodRule, targets: TargetRule, nodes: Mapping[str, Node]
+) -> list[Json]:
+    """Leave out the pods on nodes that are dedicated to the control plane, unless the pods or the nodes are named.
+
+    Raises:
+        Refused: If that leaves none of the pods.
+    """
+    if rule.names or _HOSTNAME_LABEL in rule.node_selector:
+        return list(pods)
+    spared_nodes = {
+        node.labels[NODE_LABEL]
+        for node in nodes.values()
+        if NODE_LABEL in node.labels
+        and node.labels.get(CONTROL_PLANE_LABEL) == ControlPlane.DEDICATED
+        and (is_spared(node, targets) or not matches(node, targets))
+    }
+    remaining_pods = [pod for pod in pods if pod["spec"].get("nodeName") not in spared_nodes]
+    if pods and not remaining_pods:
+        raise Refused(
+            f"the selected pods in the namespace {rule.namespace} all run on control-plane nodes",
+            hint=f"select them with targetPods.names, or their node with the nodeSelector {_HOSTNAME_LABEL}",
+        )
+    return remaining_pods
+
+
 def _target_port(service_port: Json) -> int | str:
     """Return the number or name of the pods' port to which a port of a service forwards."""
     target_port: int | str = service_port.get("targetPort") or service_port["port"]
@@ -261,6 +297,7 @@ def choose_default_pods(
             f"no ready pod {scope} allows faults",
             f"kubectl annotate --overwrite {annotated} {CONSENT_ANNOTATION}=enabled",
         )
+    consenting_manifests = _spare_control_plane(consenting_manifests, rule, orchestration.targets, nodes)
     peers = _peer_by_kubernetes_node({name: node for name, node in nodes.items() if node.schedulable})
     pods = [
         _to_pod(rule, manifest, _served_ports(manifest, workloads.services), peers)

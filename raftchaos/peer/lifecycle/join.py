@@ -3,6 +3,8 @@
 A join token contains the fingerprint of the cluster's certificate authority (CA), so the joining peer can authenticate
 the server. The joining peer proves that it holds the token by signing its request with the token's secret. The secret
 itself is never sent. `raftchaos.peer.security.admission` is the side that answers.
+
+A pod in Kubernetes needs no join token: it presents its service account instead (`pod_join`).
 """
 
 from __future__ import annotations
@@ -13,6 +15,8 @@ import contextlib
 import logging
 import ssl
 import uuid
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +31,7 @@ from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
 from raftchaos.common.errors import (
+    ApiServerFailed,
     Busy,
     NoQuorum,
     NotFound,
@@ -38,6 +43,7 @@ from raftchaos.common.errors import (
 )
 from raftchaos.common.identity.certificates import certificate_to_pem, fingerprint_of, load_certificates
 from raftchaos.common.identity.joining import HANDSHAKE_TIMEOUT_SECONDS, fetch_pinned_ca
+from raftchaos.common.identity.service_accounts import JOIN_HEADER, PodAccount
 from raftchaos.common.identity.tls import explain_tls_error, peer_context
 from raftchaos.common.identity.tokens import JoinToken
 from raftchaos.common.identity.unix_socket import find_socket
@@ -50,6 +56,7 @@ from raftchaos.peer.config import PeerSettings
 from raftchaos.peer.lifecycle.handover import Handover
 from raftchaos.peer.lifecycle.join_addresses import ask_in_turn
 from raftchaos.peer.lifecycle.peer_replica import PeerReplica
+from raftchaos.peer.lifecycle.pod_join import join_unless_founder
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.proxy.control.listening import listen_on
 
@@ -97,8 +104,7 @@ async def open_replica(
         replica = PeerReplica.open(
             _replica_config(settings, directory, identity.cluster, tls_identity), machine, clock=clock
         )
-    elif settings.join:
-        answer = await _request_join_while_busy(settings, identity, tls_identity)
+    elif (answer := await _join_existing_cluster(settings, identity, tls_identity)) is not None:
         config = _replica_config(settings, directory, directory.adopt_cluster(answer.cluster).cluster, tls_identity)
         replica = PeerReplica.join(config, machine, members=answer.members, clock=clock)
     elif settings.observer:
@@ -141,8 +147,8 @@ async def wait_for_membership(
                     async with asyncio.timeout(_JOIN_RETRY_SECONDS):
                         await replica.waiters.until(lambda: is_admitted(replica, identity))
                 if not is_admitted(replica, identity) and settings.join:
-                    with contextlib.suppress(Unreachable, NoQuorum, Busy, OutcomeUnknown):
-                        await _request_join(settings, identity, tls_identity)
+                    with contextlib.suppress(Unreachable, NoQuorum, Busy, OutcomeUnknown, ApiServerFailed):
+                        await request_join(settings, identity, tls_identity)
     except TimeoutError:
         advice = (
             "start this peer again"
@@ -176,6 +182,16 @@ def removed_error(name: str) -> Refused:
     )
 
 
+async def _join_existing_cluster(
+    settings: PeerSettings, identity: StoredIdentity, tls_identity: PeerIdentity | None
+) -> JoinResponse | None:
+    """Return the cluster's answer to a new peer, or None if there is no cluster to join."""
+    if settings.kubernetes_auth:
+        request = partial(request_join, settings, identity, tls_identity)
+        return await join_unless_founder(settings, PodAccount.of_this_pod(), request)
+    return await _request_join_while_busy(settings, identity, tls_identity) if settings.join else None
+
+
 async def _request_join_while_busy(
     settings: PeerSettings, identity: StoredIdentity, tls_identity: PeerIdentity | None
 ) -> JoinResponse:
@@ -183,7 +199,7 @@ async def _request_join_while_busy(
     deadline = asyncio.get_running_loop().time() + _JOIN_TIMEOUT_SECONDS
     while True:
         try:
-            return await _request_join(settings, identity, tls_identity)
+            return await request_join(settings, identity, tls_identity)
         except Busy as error:
             if asyncio.get_running_loop().time() > deadline:
                 raise
@@ -191,7 +207,7 @@ async def _request_join_while_busy(
             await asyncio.sleep(_JOIN_RETRY_SECONDS)
 
 
-async def _request_join(
+async def request_join(
     settings: PeerSettings, identity: StoredIdentity, tls_identity: PeerIdentity | None
 ) -> JoinResponse:
     """Send a join request and return the response. With TLS, also install the certificate that the response contains.
@@ -217,12 +233,14 @@ async def _request_join(
         if tls_identity is None:
             async with Client([address], credentials=Credentials(insecure=True)) as client:
                 return await client.join(body)
+        if settings.kubernetes_auth:
+            return await join_with_account(address, PodAccount.of_this_pod(), body, now=tls_identity.now())
         if token is None:
             return await _join_through_socket(address, body)
         trusted = tls_identity.external_authorities()
         return await join_with_token(address, token, body, now=tls_identity.now(), trusted=trusted)
 
-    uses_unix_socket = tls_identity is not None and token is None
+    uses_unix_socket = tls_identity is not None and token is None and not settings.kubernetes_auth
     answer = await ask_in_turn(settings.join, ask, resolve=not uses_unix_socket)
     if tls_identity is not None:
         tls_identity.accept_join(answer.cluster, answer.certificate, answer.authorities)
@@ -272,15 +290,35 @@ async def join_with_token(
         ca_pem = await fetch_pinned_ca(host, port, token.fingerprint, now=now)
     # The CA identifies the cluster, so any peer with a certificate from this CA is accepted as the server.
     context = peer_context(ca_pem)
+
+    def sign(server_certificate: bytes) -> JoinBody:
+        proof = base64.b64encode(token.sign_request(server_certificate, body.signed_fields())).decode()
+        return msgspec.structs.replace(body, token=token.id, proof=proof)
+
     try:
-        return await _send_signed_request(format_address(host, port), context, token, body, now)
+        return await _send_request(format_address(host, port), context, sign, {}, now)
     except Refused as error:
         for other_address in error.details.get("ask", ()):
             try:
-                return await _send_signed_request(str(other_address), context, token, body, now)
+                return await _send_request(str(other_address), context, sign, {}, now)
             except (Unreachable, NotFound):
                 continue
         raise
+
+
+async def join_with_account(address: str, account: PodAccount, body: JoinBody, *, now: float) -> JoinResponse:
+    """Send a join request with a pod's token, but only to a peer of the cluster that has published its CA.
+
+    Raises:
+        Refused: If the cluster refuses the join.
+        Unreachable: If no CA is published, or there is no valid response.
+        ApiServerFailed: If the CA cannot be read.
+    """
+    authorities = await asyncio.to_thread(account.read_authorities)
+    if authorities is None:
+        raise Unreachable("the cluster has not published its CA yet")
+    headers = {JOIN_HEADER: account.read_token()}
+    return await _send_request(address, peer_context(authorities.encode()), lambda _: body, headers, now)
 
 
 def _find_token_authority(trusted_pem: bytes, token: JoinToken) -> bytes:
@@ -294,9 +332,10 @@ def _find_token_authority(trusted_pem: bytes, token: JoinToken) -> bytes:
     )
 
 
-async def _send_signed_request(
-    address: str, context: ssl.SSLContext, token: JoinToken, body: JoinBody, now: float
+async def _send_request(
+    address: str, context: ssl.SSLContext, body_for: Callable[[bytes], JoinBody], headers: Mapping[str, str], now: float
 ) -> JoinResponse:
+    """Send a join request over TLS. `body_for` returns its body, given the server's certificate as DER."""
     try:
         connection = await PeerConnection.open(HttpEndpoint(address, context), HANDSHAKE_TIMEOUT_SECONDS)
     except ConnectError as error:
@@ -307,11 +346,10 @@ async def _send_signed_request(
         )
         raise Unreachable(f"{address}: {reason}", hint="--join takes the API address of a live peer") from error
     try:
-        proof = base64.b64encode(token.sign_request(connection.certificate, body.signed_fields())).decode()
-        payload = msgspec.json.encode(msgspec.structs.replace(body, token=token.id, proof=proof))
+        payload = msgspec.json.encode(body_for(connection.certificate))
         async with asyncio.timeout(limits.MEMBERSHIP_TIMEOUT + HANDSHAKE_TIMEOUT_SECONDS):
             status = await connection.send_request(
-                "POST", "/api/v1/join", {"Content-Type": "application/json"}, payload
+                "POST", "/api/v1/join", {**headers, "Content-Type": "application/json"}, payload
             )
             response = await connection.read(_MAX_RESPONSE_BYTES)
     except (IncompleteResponseError, TimeoutError) as error:

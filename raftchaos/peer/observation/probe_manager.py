@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.common import limits
 from raftchaos.common.events import Event
-from raftchaos.common.network.kubernetes import NODE_LABEL
+from raftchaos.common.node_selection import NODE_LABEL
 from raftchaos.common.runs import RunId
 from raftchaos.common.system.clock import Clock
 from raftchaos.faults.observation.observer import ObservationResult

@@ -53,6 +53,7 @@ from raftchaos.peer.api.interface import (
     FanoutResult,
     ProxyRecord,
     ReportedWarnings,
+    ServiceAccountServices,
     raise_for_result,
 )
 from raftchaos.peer.api.server import ApiServer
@@ -382,6 +383,8 @@ class FakePeer:
 
     async def remove_node(self, name: str) -> None:
         self.write(commands.RemoveNode(name))
+
+    service_accounts: ServiceAccountServices | None = None
 
     @property
     def admission(self) -> FakePeer:

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import io
 import json
+import os
 import re
 import shutil
 import subprocess
+import sys
 import tarfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 from deploy.image.pack import pack
+from tests.support.paths import REPOSITORY_ROOT
 from tests.support.requirements import find_program
 
 RELEASE_ARCHIVE: Final = Path(__file__).parents[3] / "dist" / "raftchaos-image.tar"
@@ -21,6 +24,8 @@ RAFTCHAOS_IMAGE: Final = "localhost/raftchaos:1"
 """The name of the release image in the cluster. Its Python and BusyBox also run the tests' sample services."""
 UPGRADED_IMAGE: Final = "localhost/raftchaos:2"
 """Another name of the same image, to which the tests upgrade."""
+IMAGE_0_4_0: Final = "localhost/raftchaos:0.4.0"
+_COMMIT_OF_0_4_0: Final = "d5dd9402b"
 BUSYBOX_IMAGE: Final = "localhost/busybox:1"
 REDIS_IMAGE: Final = "localhost/redis:1"
 ETCD_IMAGE: Final = "localhost/etcd:1"
@@ -45,6 +50,21 @@ def retag_release_image(folder: Path) -> Path:
             elif member.name not in ("index.json", "oci-layout"):  # `docker save` repeats the old tag in its OCI index.
                 target.addfile(member, content)
     return archive_path
+
+
+def build_image_of_0_4_0(checkout: Path) -> Path:
+    """Check out the release in a new folder, build `IMAGE_0_4_0` there as `make dist` did, and return the archive."""
+    checkout.mkdir()
+    script = f"""
+        git -C "$1" archive {_COMMIT_OF_0_4_0} | tar --extract
+        "$PYTHON" -m build --wheel --no-isolation --skip-dependency-check
+        deploy/image/files.sh build/image dist/*.whl
+        "$PYTHON" -m deploy.image.pack build/image {IMAGE_0_4_0} image.tar
+        rm -r build
+    """
+    command = ["bash", "-ec", script, "bash", str(REPOSITORY_ROOT)]
+    subprocess.run(command, cwd=checkout, env={**os.environ, "PYTHON": sys.executable}, check=True, timeout=900)
+    return checkout / "image.tar"
 
 
 def pack_static_program(folder: Path, image: str, path: str, command: Sequence[str], links: Sequence[str] = ()) -> Path:

@@ -30,7 +30,7 @@ _CGROUP_ROOT: Final = Path("/sys/fs/cgroup")
 _CPU_SHARES: Final = 20 * 1024
 """The cluster's CPU weight. By default, the whole cluster would get as much as one process of another test, 1024."""
 _VOLUME_COUNT: Final = 12
-"""The number of persistent volumes. Each installation of raftchaos uses up three."""
+"""The number of persistent volumes. Each installation of raftchaos uses up three, and a lost volume one."""
 _START_TIMEOUT_SECONDS: Final = 180
 _CONTAINERD_SOCKET: Final = "/run/containerd/containerd.sock"
 _DEBIAN_PACKAGES: Final = {

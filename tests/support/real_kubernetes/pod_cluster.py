@@ -13,6 +13,7 @@ processes and networks of its pods.
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import shlex
 import shutil
@@ -35,6 +36,7 @@ from tests.support.real_kubernetes.kubectl import Json, Kubectl
 from tests.support.real_kubernetes.local_node import LocalNode, missing_node_requirement
 
 _GUIDE: Final = ROOT / "docs" / "guides" / "kubernetes.md"
+_CHART: Final = DEPLOY.parent / "helm" / "raftchaos"
 _KUSTOMIZE_COMMAND: Final = "kubectl apply -k deploy/kubernetes/production"
 _KUBECONFIG_VARIABLE: Final = "RAFTCHAOS_TEST_KUBECONFIG"
 _IMPORT_VARIABLE: Final = "RAFTCHAOS_TEST_IMPORT_IMAGE"
@@ -109,6 +111,11 @@ class PodCluster(Kubectl):
         """Run a `raftchaos` command in the pod of a voter, and return its output."""
         return self.kubectl("-n", "raftchaos", "exec", of, "--", "raftchaos", *words)
 
+    def voters(self) -> set[str]:
+        """Return the names of the voters, or none unless they have a quorum."""
+        quorum = json.loads(self.peer("status", "-o", "json"))["quorum"]
+        return set(quorum["voters"]) if quorum["hasQuorum"] else set()
+
     def node_peer_pid(self) -> int:
         """Return the process ID of the peer on the node. It shares the node's network and sees the node's folders."""
         (pod,) = self.read("-n", "raftchaos-nodes", "pods", "-l", "app.kubernetes.io/name=raftchaos-node")["items"]
@@ -120,8 +127,29 @@ class PodCluster(Kubectl):
 
     def install_with_helm(self, image: str = images.RAFTCHAOS_IMAGE) -> None:
         """Install raftchaos with Helm, and wait until all its pods are ready."""
-        helm_commands = _commands_of("Install with Helm").replace(f"REGISTRY/raftchaos:{VERSION}", image)
-        self._run_script(_commands_of("Install").replace(_KUSTOMIZE_COMMAND, helm_commands))
+        self._run_script(_commands_of("Install with Helm").replace(f"REGISTRY/raftchaos:{VERSION}", image))
+        self.kubectl("label", "--overwrite", "namespace/raftchaos", "pod-security.kubernetes.io/enforce=restricted")
+        self.wait_ready()  # Helm tolerates as many unready pods as a rolling update may have.
+
+    def set_helm_values(self, **values: object) -> None:
+        """Upgrade the release to these values, with the image that it has, and wait for the voters."""
+        (container,) = self.read("-n", "raftchaos", "statefulset/raftchaos")["spec"]["template"]["spec"]["containers"]
+        text = json.dumps({"image": container["image"], **values})
+        self.run("helm", "upgrade", "chaos", str(_CHART), "-n", "raftchaos", "-f", "-", given=text)
+        self.kubectl("-n", "raftchaos", "rollout", "status", "statefulset/raftchaos", "--timeout=5m")
+
+    def install_release_0_4_0(self) -> None:
+        """Install 0.4.0 from its own checkout, with its chart and the script of its guide."""
+        checkout = self.root / "0.4.0"
+        self.import_image(images.build_image_of_0_4_0(checkout))
+        guide = checkout / _GUIDE.relative_to(ROOT)
+        helm_commands = _commands_of("Install with Helm", guide).replace("REGISTRY/raftchaos:0.4.0", images.IMAGE_0_4_0)
+        script = _commands_of("Install", guide).replace(_KUSTOMIZE_COMMAND, helm_commands)
+        self.run("bash", "-ec", script, folder=checkout)
+
+    def remove_tokens_of_0_4_0(self) -> None:
+        """Revoke and delete the tokens that the installation of 0.4.0 has stored."""
+        self._run_script(_commands_of("After an upgrade from 0.4.0"))
 
     def upgrade_with_helm(self, image: str) -> None:
         """Upgrade the CRDs and then the release, and wait until all pods are replaced and ready."""
@@ -139,6 +167,7 @@ class PodCluster(Kubectl):
         }
         (overlay / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
         self._run_script(_commands_of("Install").replace(_KUSTOMIZE_COMMAND, f"kubectl apply -k {overlay}"))
+        self.wait_ready()
 
     def remove(self) -> None:
         """Remove raftchaos and all its data, whether Helm or Kustomize has installed it."""
@@ -154,9 +183,9 @@ class PodCluster(Kubectl):
         self.run("bash", "-ec", script, folder=ROOT)
 
 
-def _commands_of(section: str) -> str:
+def _commands_of(section: str, guide: Path = _GUIDE) -> str:
     """Return the commands in a section of the guide."""
-    text = _GUIDE.read_text().partition(f"\n## {section}\n")[2].partition("\n## ")[0]
+    text = guide.read_text().partition(f"\n## {section}\n")[2].partition("\n## ")[0]
     commands = textwrap.dedent("\n".join(line for line in text.splitlines() if line.startswith("    ")))
-    assert commands, f"{_GUIDE} has no commands in a section {section!r}"
+    assert commands, f"{guide} has no commands in a section {section!r}"
     return commands

@@ -58,6 +58,50 @@ def test_its_values() -> None:
     assert ("DaemonSet", "raftchaos-node") not in resources
 
 
+@pytest.mark.parametrize(
+    ("key", "workload"),
+    [
+        ("voterPods", ("StatefulSet", "raftchaos")),
+        ("operatorPods", ("Deployment", "raftchaos-operator")),
+        ("nodePods", ("DaemonSet", "raftchaos-node")),
+    ],
+)
+def test_the_values_of_one_kind_of_pod_change_only_that_kind(key: str, workload: tuple[str, str]) -> None:
+    values = {
+        "tolerations": [{"key": "dedicated", "operator": "Exists"}],
+        "nodeSelector": {"pool": "staging"},
+        "priorityClassName": "chaos",
+        "resources": {"limits": {"memory": "2Gi"}},
+    }
+    expected = objects(helm("template").stdout)
+    pod = expected[workload]["spec"]["template"]["spec"]
+    pod["tolerations"] = values["tolerations"]
+    pod["nodeSelector"]["pool"] = "staging"
+    pod["priorityClassName"] = "chaos"
+    pod["containers"][0]["resources"]["limits"]["memory"] = "2Gi"
+    assert objects(helm("template", "--set-json", f"{key}={json.dumps(values)}").stdout) == expected
+    assert "tolerance" in helm("template", "--set", f"{key}.tolerance=1").stderr
+
+
+def test_all_pods_get_the_pull_secrets_and_the_observers_can_do_without_tolerations() -> None:
+    resources = objects(
+        helm("template", "--set-json", 'imagePullSecrets=[{"name":"a"}],nodePods.tolerations=[]').stdout
+    )
+    pods = {
+        kind: resource["spec"]["template"]["spec"]
+        for (kind, _), resource in resources.items()
+        if "template" in resource.get("spec", {})
+    }
+    assert [pod["imagePullSecrets"] for pod in pods.values()] == [[{"name": "a"}]] * 3
+    assert pods["DaemonSet"]["tolerations"] == []
+
+
+def test_the_values_of_0_4_0_suffice() -> None:
+    """`helm upgrade --reuse-values` leaves out the defaults of the values that were added since."""
+    without_new_values = "imagePullSecrets=null,voterPods=null,operatorPods=null,nodePods=null"
+    assert objects(helm("template", "--set", without_new_values).stdout) == objects(helm("template").stdout) != {}
+
+
 def test_all_pods_of_the_stateful_set_vote_and_no_others() -> None:
     resources = objects(helm("template", "--set", "voters=5").stdout)
     peers = resources["StatefulSet", "raftchaos"]["spec"]

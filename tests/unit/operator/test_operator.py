@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -153,6 +154,24 @@ async def test_a_schedule_reports_the_verdict_of_its_last_task(monkeypatch: pyte
         await until(lambda: server.events, 60.0)
     assert server.events == [("Failed", "task slow-web-1: failed", True)]
     assert (server.resource["status"]["verdict"], server.resource["status"]["taskId"]) == ("failed", "slow-web-1")
+
+
+@pytest.mark.parametrize(
+    ("owner", "suspended", "is_resumed"), [("alice", False, True), ("alice", True, False), ("operator", False, False)]
+)
+async def test_the_operator_takes_over_a_schedule_that_would_end_with_a_token(
+    monkeypatch: pytest.MonkeyPatch, owner: str, suspended: bool, is_resumed: bool
+) -> None:
+    stub_client(
+        monkeypatch,
+        session=SimpleNamespace(name="operator"),
+        schedule=replace(SCHEDULE, saved_by=owner, suspended=suspended),
+        resume_schedule=replace(SCHEDULE, upcoming_ms=(1000,)),
+    )
+    status = {"phase": "Scheduled", "observedGeneration": 1}
+    resource = ExperimentResource({"metadata": METADATA, "spec": {"schedule": "0 2 * * *"}, "status": status})
+    schedules = ScheduleReconciler(FakeApiServer({}), Client(["127.0.0.1:1"]), OperatorPolicy())
+    assert (await schedules.sync(resource, 0)).message.startswith("next at") == is_resumed
 
 
 async def test_deleting_a_schedule_waits_for_the_task_that_it_has_just_started(

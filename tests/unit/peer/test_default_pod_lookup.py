@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from raftchaos.common import limits
 from raftchaos.common.errors import Refused
-from raftchaos.common.network.kubernetes import CONSENT_ANNOTATION, NODE_LABEL, Json
+from raftchaos.common.network.kubernetes import CONSENT_ANNOTATION, Json
+from raftchaos.common.node_selection import NODE_LABEL
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import parse_submission

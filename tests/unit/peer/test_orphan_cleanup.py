@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from raftchaos.common.errors import NoQuorum
-from raftchaos.common.network.kubernetes import NODE_LABEL
+from raftchaos.common.node_selection import NODE_LABEL
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.peer.kubernetes import orphan_cleanup
 from tests.support.waiting import until

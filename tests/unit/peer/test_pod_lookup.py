@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from raftchaos.common.errors import Refused
-from raftchaos.common.network.kubernetes import NODE_LABEL, Kubernetes
+from raftchaos.common.network.kubernetes import Kubernetes
+from raftchaos.common.node_selection import NODE_LABEL
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import parse_submission

@@ -10,26 +10,38 @@
 {{- if gt (int .Values.voters) 3 }}
 {{- $options = printf "%s --voters %v" $options .Values.voters }}
 {{- end }}
-{{- $mounts := "" }}
-{{- $volumes := "" }}
+{{- $mounts := list }}
+{{- $volumes := list }}
 {{- range $index, $host := keys (.Values.secrets | default dict) | sortAlpha }}
-{{- $mounts = printf "%s, {name: secrets-%d, mountPath: %q}" $mounts $index (print "/etc/raftchaos/secrets/" $host) }}
-{{- $volumes = printf "%s, {name: secrets-%d, secret: {secretName: %q, defaultMode: 0440, optional: true}}" $volumes $index (get $.Values.secrets $host) }}
+{{- $name := printf "secrets-%d" $index }}
+{{- $mounts = append $mounts (dict "name" $name "mountPath" (print "/etc/raftchaos/secrets/" $host)) }}
+{{- $volumes = append $volumes (dict "name" $name "secret" (dict "secretName" (get $.Values.secrets $host) "defaultMode" 0440 "optional" true)) }}
 {{- end }}
 {{- with .Values.caConfigMap }}
-{{- $mounts = print $mounts ", {name: ca, mountPath: /etc/raftchaos/ca}" }}
-{{- $volumes = printf "%s, {name: ca, configMap: {name: %q, optional: true}}" $volumes . }}
+{{- $mounts = append $mounts (dict "name" "ca" "mountPath" "/etc/raftchaos/ca") }}
+{{- $volumes = append $volumes (dict "name" "ca" "configMap" (dict "name" . "optional" true)) }}
 {{- end }}
+{{- $valuesByKind := dict "StatefulSet" .Values.voterPods "Deployment" .Values.operatorPods "DaemonSet" .Values.nodePods }}
 {{- range $path, $_ := .Files.Glob "manifests/{base,nodes,production}/*.yaml" }}
-{{- $left_out := or (hasSuffix "/namespace.yaml" $path) (and (hasPrefix "manifests/nodes/" $path) (not $.Values.nodes)) }}
-{{- if not $left_out }}
+{{- $leftOut := or (hasSuffix "/namespace.yaml" $path) (and (hasPrefix "manifests/nodes/" $path) (not $.Values.nodes)) }}
+{{- if not $leftOut }}
+{{- range $text := $.Files.Get $path | splitList "\n---\n" }}
+{{- $resource := fromYaml $text }}
+{{- if hasKey $valuesByKind $resource.kind }}
+{{- include "raftchaos.setPodValues" (list $resource.spec.template.spec (get $valuesByKind $resource.kind | default dict) $.Values) }}
+{{- end }}
+{{- if eq $resource.kind "Deployment" }}
+{{- $_ := set $resource.spec "replicas" (int $.Values.operators) }}
+{{- else if eq $resource.kind "StatefulSet" }}
+{{- $pod := $resource.spec.template.spec }}
+{{- $container := first $pod.containers }}
+{{- $_ := set $resource.spec "replicas" (int $.Values.voters) }}
+{{- $_ := set $pod "volumes" (concat $pod.volumes $volumes) }}
+{{- $_ := set $container "volumeMounts" (concat $container.volumeMounts $mounts) }}
+{{- $_ := set $container "args" (first $container.args | replace `--name "$HOSTNAME"` (print `--name "$HOSTNAME"` $options) | list) }}
+{{- end }}
 ---
-{{ $.Files.Get $path
-  | replace (printf "image: raftchaos:%s\n" $.Chart.AppVersion) (printf "image: %s\n" $.Values.image)
-  | replace `--name "$HOSTNAME"` (print `--name "$HOSTNAME"` $options)
-  | replace "{name: tmp, mountPath: /tmp}" (print "{name: tmp, mountPath: /tmp}" $mounts)
-  | replace "{name: tmp, emptyDir: {}}" (print "{name: tmp, emptyDir: {}}" $volumes)
-  | replace "replicas: 1 # voters" (printf "replicas: %v" $.Values.voters)
-  | replace "replicas: 1 # operators" (printf "replicas: %v" $.Values.operators) }}
+{{ toYaml $resource }}
+{{- end }}
 {{- end }}
 {{- end }}

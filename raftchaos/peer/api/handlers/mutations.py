@@ -48,6 +48,7 @@ from raftchaos.common.errors import Conflict, Forbidden, Refused, Unauthenticate
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.identity.callers import CALLER, Caller, caller_key
 from raftchaos.common.identity.roles import Role
+from raftchaos.common.identity.service_accounts import JOIN_HEADER
 from raftchaos.common.identity.tokens import verify_join_proof
 from raftchaos.common.records.formats import PEER_PROTOCOL
 from raftchaos.common.records.record import unpack
@@ -216,11 +217,19 @@ async def promote(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def join(context: Context, request: web.Request) -> web.StreamResponse:
-    """Add a new peer to the cluster, using a join token."""
+    """Add a new peer to the cluster, using a join token or the service account of its pod."""
     data = await read_json_body(request)
     _check_protocol(decode_body(data, JoiningRelease))
     body = decode_body(data, JoinBody)
-    _check_may_join(context, body)
+    service_accounts = context.services.service_accounts
+    if service_accounts is not None and JOIN_HEADER in request.headers and not body.token:
+        CALLER.set(await service_accounts.authenticate_joiner(request.headers[JOIN_HEADER], body, request.remote or ""))
+    elif JOIN_HEADER in request.headers:
+        raise Refused(
+            "this peer does not admit pods by their service accounts", hint="start the voters with --kubernetes-auth"
+        )
+    else:
+        _check_may_join(context, body)
     if body.token:
         # Attribute the write to the joining peer, and record which join token it used.
         CALLER.set(Caller(body.name, Role.VIEWER, request.remote or "", f"join-token {body.token}"))

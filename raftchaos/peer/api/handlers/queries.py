@@ -176,7 +176,10 @@ async def healthz(context: Context, request: web.Request) -> web.StreamResponse:
 async def readyz(context: Context, request: web.Request) -> web.StreamResponse:
     """Readiness check: return 200 if the peer has caught up, knows a leader and is registered, otherwise 503."""
     health = context.services.health()
-    return json_response(_health_check(context, health), status=200 if health.live and health.ready else 503)
+    # A rolling update replaces the next voter only when this one passes, which in turn waits for that replacement.
+    awaits_upgrade = request.query.get("upgrading") == "pass" and bool(health.incompatible_voters)
+    passes = health.live and (health.ready or awaits_upgrade)
+    return json_response(_health_check(context, health), status=200 if passes else 503)
 
 
 def _health_check(context: Context, health: PeerHealth) -> HealthCheck:

@@ -11,14 +11,12 @@ from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from raftchaos.common.identity.certificates import create_server_certificate
 from raftchaos.faults.network import netns
 from tests.support.processes.cluster_driver import wait_until
-from tests.support.real_kubernetes.api_server import DEPLOY
 from tests.support.real_kubernetes.kubectl import Json
 from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.support.services.prometheus_server import DAY, PrometheusServer
@@ -64,15 +62,6 @@ def gateway(folder: Path, upstream_port: int) -> Iterator[None]:
             thread.join()
 
 
-def upgrade(pods: PodCluster, **values: Any) -> None:
-    """Upgrade the release to these values, with the image that it has."""
-    (container,) = pods.read("-n", "raftchaos", "statefulset/raftchaos")["spec"]["template"]["spec"]["containers"]
-    chart = str(DEPLOY.parent / "helm" / "raftchaos")
-    text = json.dumps({"image": container["image"], **values})
-    pods.run("helm", "upgrade", "chaos", chart, "-n", "raftchaos", "-f", "-", given=text)
-    pods.kubectl("-n", "raftchaos", "rollout", "status", "statefulset/raftchaos", "--timeout=5m")
-
-
 def limits(pods: PodCluster) -> dict[str, float]:
     views = json.loads(pods.peer("objective", "list", "-o", "json"))["objectives"]
     return {view["objective"]["name"]: view["objective"]["below"] for view in views}
@@ -107,8 +96,8 @@ def test_an_objective_gets_a_forecast_and_follows_the_values(
         "below": 90,
     }
     with ExitStack() as stack:
-        stack.callback(upgrade, pods)
-        upgrade(pods, objectives=[disks, {**disks, "name": "wrong", "query": "sum("}], **access)
+        stack.callback(pods.set_helm_values)
+        pods.set_helm_values(objectives=[disks, {**disks, "name": "wrong", "query": "sum("}], **access)
         wait_until(
             lambda: limits(pods) == {"disks": 90, "wrong": 90},
             SYNC_SECONDS,
@@ -135,7 +124,7 @@ def test_an_objective_gets_a_forecast_and_follows_the_values(
 
         discover = {key: disks[key] for key in ("prometheus", "headers", "caFile")}
         discover["catalog"] = {"limits": {"redis-clients": 0.8}}
-        upgrade(pods, objectives=[{**disks, "below": 95}], discover=discover, **access)
+        pods.set_helm_values(objectives=[{**disks, "below": 95}], discover=discover, **access)
         wait_until(
             lambda: limits(pods) == {"disks": 95, "redis-clients": 0.8},
             SYNC_SECONDS,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from raftchaos.peer.kubernetes.account_review import PERMISSION_GROUP
 from tests.support.real_kubernetes.api_server import RbacPermission, granted_permissions, used_permissions
 from tests.support.real_kubernetes.pod_cluster import PodCluster
 
@@ -26,7 +27,9 @@ def test_the_peers_have_used_all_their_rights_and_have_no_more(pods: PodCluster)
         pods.local_node.control_plane.audit_log,
         {f"system:serviceaccount:{namespace}:{name}" for namespace, name in accounts},
     )
-    assert {_of_any_kind(right) for right in used} == {_of_any_kind(right) for right in granted_permissions(roles)}
+    # The voters ask about these, so no request to the API server uses them.
+    granted = {right for right in granted_permissions(roles) if right[0] != PERMISSION_GROUP}
+    assert {_of_any_kind(right) for right in used} == {_of_any_kind(right) for right in granted}
 
 
 def _of_any_kind(right: RbacPermission) -> RbacPermission:

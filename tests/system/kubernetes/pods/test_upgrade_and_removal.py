@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from raftchaos.faults.network import netns
-from tests.support.kubernetes_experiments import apply_partition
+from tests.support.kubernetes_experiments import apply_partition, run_experiment, task_ids
 from tests.support.processes.cluster_driver import wait_until
-from tests.support.real_kubernetes.images import UPGRADED_IMAGE
+from tests.support.real_kubernetes.images import RAFTCHAOS_IMAGE, UPGRADED_IMAGE
 from tests.support.real_kubernetes.kubectl import Json
 from tests.support.real_kubernetes.pod_cluster import PodCluster, container_pid
 from tests.support.real_kubernetes.pod_shop import PodShop
@@ -19,20 +19,6 @@ from tests.support.real_kubernetes.pod_shop import PodShop
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(600, func_only=True)]
 
 VOTERS = ("raftchaos-0", "raftchaos-1", "raftchaos-2")
-
-
-def run_experiment(pods: PodCluster, name: str) -> str:
-    """Run a short experiment, which needs an operator, a quorum and the node's peer, and return its task's ID."""
-    pods.kubectl("delete", "chaos", name, "--ignore-not-found")
-    apply_partition(pods, name, seconds=1)
-    pods.kubectl("wait", f"chaos/{name}", "--for=condition=Complete", "--timeout=2m")
-    status = pods.read("chaos", name)["status"]
-    assert status["phase"] == "Completed", status
-    return str(status["taskId"])
-
-
-def task_ids(pods: PodCluster) -> set[str]:
-    return {task["id"] for task in json.loads(pods.peer("task", "list", "-o", "json"))["tasks"]}
 
 
 def own_pods(pods: PodCluster) -> list[Json]:
@@ -68,6 +54,15 @@ def test_each_voter_returns_after_an_eviction(pods: PodCluster, earlier_task: st
         pods.kubectl("create", "--raw", path, "-f", "-", given=json.dumps(eviction))
         wait_replaced(pods, old_uid, voter)
     assert earlier_task in task_ids(pods)
+
+
+def test_the_first_pod_joins_its_cluster_after_the_loss_of_its_volume(pods: PodCluster, earlier_task: str) -> None:
+    old_uid = pods.read("-n", "raftchaos", "pod", "raftchaos-0")["metadata"]["uid"]
+    pods.kubectl("-n", "raftchaos", "delete", "pvc/data-raftchaos-0", "pod/raftchaos-0", "--wait=false")
+    wait_replaced(pods, old_uid, "raftchaos-0")
+    assert "founded the cluster" not in pods.kubectl("-n", "raftchaos", "logs", "raftchaos-0")
+    assert earlier_task in task_ids(pods)
+    wait_until(lambda: pods.voters() == set(VOTERS), 120, "the pod votes again", 2)
 
 
 def test_the_cluster_returns_after_the_loss_of_all_voters(pods: PodCluster, earlier_task: str) -> None:
@@ -116,3 +111,23 @@ def test_kustomize_installs_a_new_cluster_after_the_removal(pods: PodCluster, ea
     task = run_experiment(pods, "new")
     assert task in task_ids(pods)
     assert earlier_task not in task_ids(pods)
+
+
+@pytest.mark.timeout(1800, func_only=True)
+def test_helm_upgrades_release_0_4_0_whose_tokens_are_then_unused(pods: PodCluster) -> None:
+    if pods.local_node is None:
+        pytest.skip("the image of 0.4.0 is built only on the Debian 12 that runs the tests' own cluster")
+    pods.remove()
+    pods.install_release_0_4_0()
+    old_task = run_experiment(pods, "old")
+    apply_partition(pods, "yearly", seconds=1, schedule="0 0 29 2 *")
+
+    def owners() -> list[str]:
+        return [entry["savedBy"] for entry in json.loads(pods.peer("schedule", "list", "-o", "json"))["schedules"]]
+
+    wait_until(lambda: owners() == ["kubernetes"], 60, "the schedule is saved with the operator's token", 2)
+    pods.upgrade_with_helm(RAFTCHAOS_IMAGE)
+    assert [pod["spec"]["containers"][0]["image"] for pod in own_pods(pods)] == [RAFTCHAOS_IMAGE] * 6
+    wait_until(lambda: owners() == ["raftchaos/raftchaos-operator"], 60, "the operator has taken over", 2)
+    pods.remove_tokens_of_0_4_0()
+    assert {old_task, run_experiment(pods, "upgraded")} <= task_ids(pods)

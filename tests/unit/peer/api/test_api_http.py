@@ -18,6 +18,7 @@ from raftchaos.common.errors import HostEnvironmentError, NoQuorum, error_classe
 from raftchaos.common.http_server.server import aiohttp_logger
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.peer.api.auth import ListenerPolicy
+from raftchaos.peer.api.interface import PeerHealth
 from raftchaos.peer.api.routes import ROUTES, Role
 from raftchaos.peer.api.server import ApiServer
 from tests.support.api.plain_http import API, assert_problem
@@ -182,6 +183,21 @@ async def test_a_write_without_a_quorum_is_503_and_definite(http: aiohttp.Client
 
 
 # ---- probes, metrics, description
+
+
+async def test_a_voter_that_waits_for_a_rolling_update_lets_it_continue(
+    http: aiohttp.ClientSession, served: ServedPeers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def status_of(path: str) -> int:
+        async with http.get(path) as response:
+            return response.status
+
+    served.peers[0].quorum = False
+    assert await status_of("/readyz?upgrading=pass") == 503
+    waiting = PeerHealth(live=True, ready=False, reasons=(), incompatible_voters=("n2", "n3"))
+    monkeypatch.setattr(served.peers[0], "health", lambda: waiting)
+    assert await status_of("/readyz?upgrading=pass") == 200
+    assert await status_of("/readyz") == 503
 
 
 async def test_probes(http: aiohttp.ClientSession, served: ServedPeers) -> None:

@@ -1,0 +1,47 @@
+# How pods get into the cluster of peers without a stored secret; see "Service accounts" in docs/guides/security.md.
+# The group access.raftchaos.io exists only in roles. The voters ask Kubernetes whether a pod's account has its verbs.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: raftchaos-access-voters, namespace: raftchaos}
+rules:
+  # Join under the name of the pod.
+  - {apiGroups: [access.raftchaos.io], resources: [peers], verbs: [join-as-voter]}
+  # Publish the CA. The ConfigMap is also the record that the cluster has been founded.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [raftchaos-authorities], verbs: [get, create, patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: raftchaos-access-voters, namespace: raftchaos}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: raftchaos-access-voters}
+subjects:
+  - {kind: ServiceAccount, name: raftchaos, namespace: raftchaos}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: raftchaos-access-operator, namespace: raftchaos}
+rules:
+  # Call the peers with the role operator.
+  - {apiGroups: [access.raftchaos.io], resources: [peers], verbs: [operate]}
+  # Learn which CA the peers have.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [raftchaos-authorities], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: raftchaos-access-operator, namespace: raftchaos}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: raftchaos-access-operator}
+subjects:
+  - {kind: ServiceAccount, name: raftchaos-operator, namespace: raftchaos}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: raftchaos-token-reviews}
+rules:
+  # Ask which pod a token belongs to.
+  - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: raftchaos-token-reviews}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: raftchaos-token-reviews}
+subjects:
+  - {kind: ServiceAccount, name: raftchaos, namespace: raftchaos}
