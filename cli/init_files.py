@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
+from raftchaos.cli.views.kept_files import print_kept_files
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.common.errors import Conflict
+from raftchaos.common.system.generated_files import GeneratedFiles, backup_path
 
 _SIGNATURE_PREFIX: Final = "# Written by `raftchaos init --service "
+_ACCEPTANCE_LINE: Final = re.compile(r"^ {4}raftchaos\.io/accepted: [^#\n]*\n(?: {5,}[^#\s][^#\n]*\n)*", re.MULTILINE)
+"""The annotation that accepts a failure, with its continuation lines. One with a comment does not match."""
 
 
 def has_terminal() -> bool:
@@ -31,7 +36,7 @@ def check_overwrite(files: Iterable[Path], force: bool) -> None:
     if existing and not force:
         raise Conflict(
             f"`init` would overwrite {', '.join(existing)}",
-            hint="name another folder, or add --force to replace them",
+            hint="name another folder, or add --force to replace those that you have not edited",
         )
 
 
@@ -43,6 +48,11 @@ def signature(service: str, file: Path) -> str:
 def signed_files(folder: Path, service: str) -> list[Path]:
     """Return the experiments in a project's folder that an earlier `init` has written for a running service."""
     return [file for file, text in _read_experiments(folder).items() if text.startswith(signature(service, file))]
+
+
+def has_signed_files(folder: Path) -> bool:
+    """Return whether `init` has written experiments for any running service to a project's folder."""
+    return any(text.startswith(_SIGNATURE_PREFIX) for text in _read_experiments(folder).values())
 
 
 def read_acceptance(file: Path) -> str | None:
@@ -83,10 +93,28 @@ def check_application_owner(application: Path, service: str | None) -> None:
 
 def set_aside(file: Path) -> Path:
     """Rename an experiment so that it no longer runs with its folder, and return its new path."""
-    backup = file
-    while backup.exists():
-        backup = backup.with_name(f"{backup.name}.bak")
-    return file.rename(backup)
+    return file.rename(backup_path(file))
+
+
+def project_files(folder: Path) -> GeneratedFiles:
+    """Return the writer of a project's files. An acceptance is no edit, because `init` carries it over."""
+    return GeneratedFiles(folder, normalize=lambda text: _ACCEPTANCE_LINE.sub("", text))
+
+
+def write_files(folder: Path, texts: Mapping[Path, str]) -> list[Path]:
+    """Write the files of a project that the user has not changed, return them, and print a note about each other one.
+
+    An experiment that the user has deleted stays deleted, unless all of these are gone and the user is starting over.
+    """
+    generated = project_files(folder)
+    experiments = [file for file in texts if file.parent != folder]
+    is_starting_over = not any(file.exists() for file in experiments)
+    written = []
+    for file, text in texts.items():
+        if generated.write(file, text, may_restore=is_starting_over or file not in experiments):
+            written.append(file)
+    print_kept_files(generated.kept)
+    return written
 
 
 def _service_prefix(service: str) -> str:
@@ -96,10 +124,3 @@ def _service_prefix(service: str) -> str:
 def _read_experiments(folder: Path) -> dict[Path, str]:
     files = sorted(folder.glob("experiments/*.yaml"))
     return {file: file.read_text(encoding="utf-8", errors="replace") for file in files if file.is_file()}
-
-
-def write_files(texts: Mapping[Path, str]) -> None:
-    """Write each text to its file, and create missing folders."""
-    for file, text in texts.items():
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(text, encoding="utf-8")

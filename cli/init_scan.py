@@ -117,7 +117,8 @@ def config_text(file: Path, application_file: Path | None, options: ScanOptions)
         settings.pop(key, None)
         if value:
             settings[key] = value
-    settings.pop(COMMAND_KEY, None)
+    if options.compose is not None:
+        settings.pop(COMMAND_KEY, None)
     if options.program and not options.has_secret_command:
         settings[COMMAND_KEY] = list(options.program)
     return _CONFIG_HEADER + as_yaml([settings])

@@ -25,6 +25,7 @@ from raftchaos.cli.init_files import (
     check_overwrite,
     has_terminal,
     print_notes,
+    project_files,
     read_acceptance,
     set_aside,
     signature,
@@ -144,7 +145,7 @@ def write_experiments(
     *,
     force: bool,
 ) -> list[Path]:
-    """Write a service's experiments and other files, and return all their paths. A replaced file keeps its acceptance.
+    """Write a service's experiments and other files, and return the written ones. A replaced file keeps its acceptance.
 
     Raises:
         Conflict: Files would be replaced without `force`.
@@ -159,12 +160,13 @@ def write_experiments(
             document["metadata"]["annotations"][ACCEPTED_ANNOTATION] = acceptance
         texts[file] = signature(plan.service.name, file) + _EXPERIMENT_COMMENT + as_yaml([document])
     check_overwrite(texts, force)
-    write_files(texts)
+    written = write_files(folder, texts)
     for file in sorted(set(earlier_files) - set(texts)):
         # It may hold a consent that the user has withdrawn, or edits for a dependency that was idle this time.
         backup = set_aside(file)
+        project_files(folder).forget(file)
         print_notes([f"{file.name} was not written again and no longer runs: it is now {backup}"])
-    return list(texts)
+    return written
 
 
 def _draft_healthy_application(name: str, options: ApplicationOptions, criteria: HealthCriteria) -> ApplicationDraft:
@@ -484,8 +486,9 @@ def _show_result(
     if any(position.dependency is None for position in positions):
         rows.add_row("one instance", "-", "cut off", "recover")
     command = shlex.join(["raftchaos", "run", str(folder), "--wait"])
+    written_count = sum(file.parent == folder for file in files)
     lines = [
-        f"Wrote {len(experiments)} experiments to {folder}. Each affects one node. Nothing has been injected.",
+        f"Wrote {written_count} experiments to {folder}. Each affects one node. Nothing has been injected.",
         "If the service must work without a dependency, repeat this with --force --optional NAME.",
         f"If a dependency is missing, {_WATCH_HINT}.",
     ]

@@ -8,9 +8,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos.cli.views.output import as_yaml, sanitize
+from raftchaos.cli.views.output import as_yaml, print_note, sanitize
 from raftchaos.common.errors import UsageError
 from raftchaos.common.system.files import read_text
+from raftchaos.common.system.generated_files import back_up_comments
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.reports import SCAN_FORMATS, render_scan_report
 from raftchaos.scan.results.report import ScanReport
@@ -88,10 +89,13 @@ def read_accepted(file: Path) -> tuple[AcceptedEntry, ...]:
 def write_accepted(file: Path, entries: Sequence[AcceptedEntry]) -> None:
     """Write an accepted-findings file with these entries, or raise `UsageError`."""
     document = accepted_document(entries)
-    _write(file, _ACCEPTED_HEADER + as_yaml([document]))
+    write_merged(file, _ACCEPTED_HEADER + as_yaml([document]))
 
 
-def _write(file: Path, text: str) -> None:
+def write_merged(file: Path, text: str) -> None:
+    """Write a file of settings whose new text includes the user's values. If comments would be lost, keep a copy."""
+    if backup := back_up_comments(file, text):
+        print_note(sanitize(f"note: {file} was rewritten without your comments, which are in {backup}"))
     try:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(text, encoding="utf-8")

@@ -55,14 +55,15 @@ def export_command(
     With --dns-name, the job keeps working when all hosts are replaced, as long as the name leads to a live peer. If the
     peers have certificates from your own CA, these must include the name.
 
-    Repeating the command replaces the files. It keeps the token's permissions, and the token itself until half of its
-    year has passed.
+    Repeating the command replaces the files that you have not edited. An edited one stays, and its new version is
+    written beside it. The token keeps its permissions, and is renewed once half of its year has passed.
 
     \b
     Example:
       raftchaos dashboards export /etc/raftchaos/monitoring --group prometheus
     """
-    from raftchaos.monitoring.dashboards.export import DEFAULT_RUNBOOKS_URL, export
+    from raftchaos.cli.views.kept_files import print_kept_files
+    from raftchaos.monitoring.dashboards.export import DEFAULT_RUNBOOKS_URL, export, exported_files
     from raftchaos.monitoring.dashboards.prometheus_job import export_job, read_cluster
 
     folder = folder.absolute()
@@ -79,15 +80,20 @@ def export_command(
             "found --dns-name, but peers that run with --insecure respond only under their own names",
             hint="leave out --dns-name",
         )
-    paths = [str(file) for file in export(folder, DEFAULT_RUNBOOKS_URL if runbooks is None else runbooks)]
+    generated = exported_files(folder)
+    paths = [str(file) for file in export(generated, DEFAULT_RUNBOOKS_URL if runbooks is None else runbooks)]
     if cluster is None:
-        show(output, {"files": paths}, *map(escape, paths))
-        return
-    job = call_peer(
-        peers, lambda client: export_job(client, cluster, folder, gid, time.time(), dns_address), warn_if_stale=False
-    )
-    paths += job.files
-    show(output, {"files": paths, "job": job}, *map(escape, paths), "", *map(escape, _describe_job(job, dns_address)))
+        show(output, {"files": paths, "kept": generated.kept}, *map(escape, paths))
+    else:
+        job = call_peer(
+            peers,
+            lambda client: export_job(client, cluster, generated, gid, time.time(), dns_address),
+            warn_if_stale=False,
+        )
+        paths += job.files
+        lines = [*paths, "", *_describe_job(job, dns_address)]
+        show(output, {"files": paths, "kept": generated.kept, "job": job}, *map(escape, lines))
+    print_kept_files(generated.kept)
 
 
 def _group_id(name: str) -> int:

@@ -15,7 +15,14 @@ import click
 
 from raftchaos.capture.compose.options import ComposeOptions, has_compose_file
 from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
-from raftchaos.cli.init_files import check_application_owner, check_overwrite, has_terminal, print_notes, write_files
+from raftchaos.cli.init_files import (
+    check_application_owner,
+    check_overwrite,
+    has_terminal,
+    print_notes,
+    project_files,
+    write_files,
+)
 from raftchaos.cli.options import Milliseconds, client_options
 from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.cli.scan_run import allow_host_option, allow_traffic_option, start_timeout_option, timeout_option
@@ -115,8 +122,9 @@ class _Subject(NamedTuple):
 class _Project(NamedTuple):
     """The files that `init` has written."""
 
+    folder: Path
     settings_files: Sequence[Path]
-    """The peer's configuration, followed by the application and the scan's settings if they were written."""
+    """Those of the peer's configuration, the application and the scan's settings that were written."""
     experiment_files: Sequence[Path]
 
 
@@ -239,8 +247,8 @@ class _CommandWithProgram(click.Command):
 @click.option(
     "--force",
     is_flag=True,
-    help="Replace the files of an earlier `init`. Other settings are kept, and so is "
-    "the application unless you describe it again.",
+    help="Replace the files of an earlier `init` that you have not edited. The others get their new version beside "
+    "them. The application stays unless you describe it again.",
 )
 @with_compose_options
 @allow_host_option
@@ -412,16 +420,16 @@ def _init_with_scan(
             if subject.has_flows:  # The scan was their first test. A corrected command should not need --force.
                 for file in set(files) - earlier_files:
                     file.unlink()
+                    project_files(folder).forget(file)
             raise
         if subject.service is None and (subject := _with_scanned_reads(subject, origin, report, scan_options)).draft:
-            write_files({subject.application_file: subject.application_text})
-            files.append(subject.application_file)
+            files += write_files(folder, {subject.application_file: subject.application_text})
         dependencies = (
             _probed_dependencies(subject, report) if subject.has_flows else called_dependencies(report.result)
         )
     experiment_texts = _generate_experiments(subject, peer.name, dependencies)
-    write_files(experiment_texts)
-    _show_result(_Project(files, list(experiment_texts)), report, findings, scan_options, output)
+    project = _Project(folder, files, write_files(folder, experiment_texts))
+    _show_result(project, report, findings, scan_options, output)
     # Findings are what `init` is meant to produce, so they do not make it fail. A scan without a verdict does.
     return EXIT_CODES[report.verdict] if report and report.verdict is Verdict.INCONCLUSIVE else 0
 
@@ -506,19 +514,21 @@ def _save_settings(subject: _Subject, scan_options: ScanOptions) -> tuple[Planne
     from raftchaos.cli.init_scan import config_text
     from raftchaos.cli.onboarding.peer import plan_peer
     from raftchaos.cli.onboarding.service import check_readiness
+    from raftchaos.cli.scan_files import write_merged
 
     config_file = subject.application_file.with_name(_CONFIG_FILE_NAME)
     scan_file = subject.application_file.with_name(DEFAULT_CONFIG.name)
     peer = plan_peer(config_file)
     probes = () if subject.service is None else _resolve_probes(subject)
     header = _PEER_HEADER.format(file=shlex.quote(str(config_file)))
-    texts = {config_file: header + as_yaml([peer.settings])}
+    texts = {} if config_file.exists() else {config_file: header + as_yaml([peer.settings])}
     if subject.draft is not None:
         texts[subject.application_file] = subject.application_text
+    files = write_files(config_file.parent, texts)
     if subject.application_text or subject.has_flows:
         scanned_file = subject.application_file if subject.scans_application else None
-        texts[scan_file] = config_text(scan_file, scanned_file, scan_options)
-    write_files(texts)
+        write_merged(scan_file, config_text(scan_file, scanned_file, scan_options))
+        files.append(scan_file)
 
     secret_dir = load_settings(config_file).secret_dir  # This also checks the written settings.
     notes = []
@@ -537,7 +547,7 @@ def _save_settings(subject: _Subject, scan_options: ScanOptions) -> tuple[Planne
             f"and add `command: [PROGRAM, ARGUMENT]` to {scan_file}"
         )
     print_notes([*notes, advice])
-    return peer, list(texts)
+    return peer, files
 
 
 def _describe_subject(
@@ -685,14 +695,15 @@ def _show_result(
     from raftchaos.cli.scan_files import keep_details
     from raftchaos.cli.views.scan import scan_parts
 
-    scan_file = project.settings_files[0].with_name(DEFAULT_CONFIG.name)
+    scan_file = project.folder / DEFAULT_CONFIG.name
+    config_file = project.folder / _CONFIG_FILE_NAME
     arguments = scan_arguments(scan_file, scan_options)
     scan_command = shlex.join(["raftchaos", "scan", *arguments])
     steps = [_Step("Repeat the scan", scan_command)]
     if report is None:
         steps = [
             _Step("For experiments on a cluster, add --force --service NAME, with a name from", "raftchaos discover"),
-            _Step(f"Or list `proxies` in {project.settings_files[0]}, point it at them, and scan it", scan_command),
+            _Step(f"Or list `proxies` in {config_file}, point it at them, and scan it", scan_command),
         ]
     if project.experiment_files:
         # A dependency gets its proxy when the service first connects to it.
@@ -701,7 +712,7 @@ def _show_result(
         run_command = shlex.join(["raftchaos", "run", str(project.experiment_files[0]), "--wait"])
         steps.append(_Step("See whether it recovers from an outage", run_command))
     files = [str(file) for file in (*project.settings_files, *project.experiment_files)]
-    lines = [f"wrote {', '.join(files)}", ""]
+    lines = [f"wrote {', '.join(files)}", ""] if files else []
     for number, step in enumerate(steps, start=1):
         lines += [f"{number}. {step.instruction}:", f"     {step.command}"]
     data = {

@@ -35,9 +35,9 @@ def plan_peer(config: Path) -> PlannedPeer:
         UsageError: The configuration file cannot be read.
         InvalidDocument: The contents of the configuration file are invalid.
     """
-    existing_settings = read_config(config) if config.exists() else {}
-    new_settings = {**_name_settings(config), **_port_settings(set(listening_programs())), "proxies": []}
-    return PlannedPeer(existing_settings or new_settings)
+    if config.exists():
+        return PlannedPeer(read_config(config))
+    return PlannedPeer({**_name_settings(config), **_port_settings(set(listening_programs())), "proxies": []})
 
 
 def _port_settings(busy_ports: Set[int]) -> dict[str, str]:

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.system import files
+from raftchaos.common.system.generated_files import GeneratedFiles, text_digest
 
 BUNDLE_DIRECTORY: Final = Path(__file__).parent
 FOLDERS: Final = ("dashboards", "provisioning", "prometheus")
+_RELEASED_DIGESTS_FILE: Final = BUNDLE_DIRECTORY / "digests-0.4.0.json"
+"""The digests of the files that 0.4.0 has bundled. Its exports have no manifest that tells which are unchanged."""
 FILE_SUFFIXES: Final = frozenset({".json", ".yaml", ".yml"})
 _SAFE_URL: Final = re.compile(r"https?://[A-Za-z0-9._~:/?#@!$&()*+,;=%\[\]-]+")
 """A URL that needs no escaping in a JSON string or in an unquoted YAML scalar."""
@@ -25,10 +28,15 @@ READABLE_FILE: Final = files.Permissions(0o644)
 _READABLE_FOLDER: Final = files.Permissions(0o755)
 
 
-def export(folder: Path, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:
-    """Write all bundled files to `folder` and return their paths. Existing files are replaced atomically.
+def exported_files(folder: Path) -> GeneratedFiles:
+    """Return the writer for an export to a folder. Every user can read its files."""
+    return GeneratedFiles(folder, READABLE_FILE)
 
-    Every user can read the files, and Grafana's provisioning names the dashboards by their absolute path.
+
+def export(generated: GeneratedFiles, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:
+    """Write the bundled files that the user has not edited, and return the paths of all.
+
+    Grafana's provisioning names the dashboards by their absolute path.
 
     Args:
         runbooks: The URL at which `docs/guides/runbooks/*.md` can be read. Alerts and dashboards link to it.
@@ -38,21 +46,37 @@ def export(folder: Path, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:
     """
     if not _SAFE_URL.fullmatch(runbooks):
         raise UsageError(f"invalid runbooks URL {runbooks[:100]!r}: expected one that begins with https:// or http://")
+    folder = generated.folder
     dashboards_path = json.dumps(str(folder.absolute() / "dashboards"), ensure_ascii=False)  # Also valid in YAML.
+    replacements = {DEFAULT_RUNBOOKS_URL: runbooks.rstrip("/"), _BUNDLED_DASHBOARDS_PATH: dashboards_path}
     paths = []
     try:
         for file in bundled_files():
-            target = folder / file.relative_to(BUNDLE_DIRECTORY)
+            name = file.relative_to(BUNDLE_DIRECTORY)
+            target = folder / name
             _create_readable_folder(target.parent)
-            text = file.read_text().replace(DEFAULT_RUNBOOKS_URL, runbooks.rstrip("/"))
-            text = text.replace(_BUNDLED_DASHBOARDS_PATH, dashboards_path)
-            files.write_atomically(target, text.encode(), READABLE_FILE)
+            text = file.read_text()
+            for placeholder, value in replacements.items():
+                text = text.replace(placeholder, value)
+            generated.write(target, text, known_digests=_digest_if_released(target, name, replacements))
             paths.append(target)
     except OSError as error:
         raise UsageError(
             f"{folder} cannot be written: {error.strerror}", hint="choose a folder that you can write to"
         ) from error
     return paths
+
+
+def _digest_if_released(file: Path, name: Path, replacements: Mapping[str, str]) -> list[str]:
+    """Return the digest of a file if it is as 0.4.0 has exported it with the same options, or else nothing."""
+    if not file.exists():
+        return []
+    text = file.read_text(encoding="utf-8", errors="replace")
+    bundled_text = text
+    for placeholder, value in replacements.items():
+        bundled_text = bundled_text.replace(value, placeholder)
+    released_digest = json.loads(_RELEASED_DIGESTS_FILE.read_bytes()).get(name.as_posix())
+    return [text_digest(text)] if text_digest(bundled_text) == released_digest else []
 
 
 def _create_readable_folder(folder: Path) -> None:

@@ -32,6 +32,7 @@ from raftchaos.common.identity.certificates import ANY_PEER_NAME
 from raftchaos.common.identity.tokens import parse_api_token
 from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.system.files import Permissions, read_regular_file, write_atomically
+from raftchaos.common.system.generated_files import GeneratedFiles, text_digest
 from raftchaos.monitoring.dashboards.export import READABLE_FILE
 
 SCRAPE_INTERVAL: Final = "5s"
@@ -44,10 +45,9 @@ _MAX_TOKEN_FILE_BYTES: Final = 1024
 # A new cluster records its first node and its CA shortly after it has begun to respond.
 _FOUNDING_TIMEOUT_SECONDS: Final = 10.0
 _FOUNDING_POLL_SECONDS: Final = 0.2
-_HEADER: Final = (
-    "# Written by `raftchaos dashboards export`, which replaces this file each time.\n"
-    "# Start Prometheus with it, or copy `rule_files` and the job into your own configuration.\n"
-)
+_USAGE_COMMENT: Final = "# Start Prometheus with it, or copy `rule_files` and the job into your own configuration.\n"
+_HEADER: Final = "# Written by `raftchaos dashboards export`, which replaces this file until you edit it.\n"
+_HEADER_OF_0_4: Final = "# Written by `raftchaos dashboards export`, which replaces this file each time.\n"
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,15 +113,21 @@ async def read_cluster(client: Client) -> ScrapedCluster:
 
 
 async def export_job(
-    client: Client, cluster: ScrapedCluster, folder: Path, gid: int | None, now: float, dns_address: str | None = None
+    client: Client,
+    cluster: ScrapedCluster,
+    generated: GeneratedFiles,
+    gid: int | None,
+    now: float,
+    dns_address: str | None = None,
 ) -> ExportedJob:
     """Write the configuration, the CA and a viewer's token to the folder `prometheus` that `export` has created.
 
     A token from an earlier export is kept for the first half of its lifetime. No token is ever revoked, because a copy
-    of it may be in use on another machine.
+    of it may be in use on another machine. The CA and the token have files of their own, so they are renewed even if
+    the user has edited the configuration.
 
     Args:
-        folder: The absolute path of the folder that was given to `export`.
+        generated: The writer that was given to `export`. Its folder must be absolute.
         gid: The group that may read the token. With None, an existing file keeps its permissions, and a new one is
             private.
         now: The time in seconds since the Unix epoch.
@@ -131,7 +137,7 @@ async def export_job(
         HostEnvironmentError: A file cannot be read or written.
         NoQuorum: A new token is needed, but the cluster has no majority.
     """
-    job_folder = folder / "prometheus"
+    job_folder = generated.folder / "prometheus"
     config_file = job_folder / "raftchaos.yml"
     ca_file = job_folder / "raftchaos-ca.pem"
     token_file = job_folder / "raftchaos-token"
@@ -155,8 +161,8 @@ async def export_job(
         voters = []
         discoveries = [_discovery(dns_address, credentials, None if cluster.has_external_ca else ANY_PEER_NAME)]
     config = _configuration(discoveries, credentials, job_folder / "rules")
-    text = _HEADER + yaml.dump(config, Dumper=_DumperWithoutAliases, sort_keys=False)
-    write_atomically(config_file, text.encode(), READABLE_FILE)
+    body = _USAGE_COMMENT + yaml.dump(config, Dumper=_DumperWithoutAliases, sort_keys=False)
+    generated.write(config_file, _HEADER + body, known_digests=[text_digest(_HEADER_OF_0_4 + body)])
     return ExportedJob(
         files=tuple(map(str, files)),
         discovery_nodes=tuple(voter.name for voter in voters),

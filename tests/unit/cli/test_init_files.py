@@ -18,7 +18,7 @@ SPEC = "spec: {application: ../application.yaml}\n"
 @pytest.fixture
 def experiment(tmp_path: Path) -> Path:
     file = tmp_path / "experiments" / "1-shop-db-slow.yaml"
-    write_files({file: signature("shop", file) + SPEC})
+    write_files(tmp_path, {file: signature("shop", file) + SPEC})
     return file
 
 

@@ -94,7 +94,7 @@ RUN_COMMAND = f"raftchaos run {STARTER_EXPERIMENT}"
 def write_project(raftchaos: Callable[..., CliResult]) -> None:
     """Write the files that `init` leaves after its scan has found one dependency."""
     assert raftchaos("init", *INIT_OPTIONS).code == 0
-    write_files({Path(STARTER_EXPERIMENT): as_yaml([starter_experiment("node-1", "port-2")])})
+    write_files(Path("chaos"), {Path(STARTER_EXPERIMENT): as_yaml([starter_experiment("node-1", "port-2")])})
 
 
 @pytest.mark.parametrize(
@@ -297,3 +297,14 @@ def test_another_document_does_not_inherit_the_permission_to_write(raftchaos: Ca
     plan = plan_from_arguments([])
     assert (plan.openapi, plan.credentials.user, plan.allow_writes) == (Path("second.json"), None, False)
     assert plan.operations.excluded == ("/mails",)
+
+
+def test_force_leaves_the_peers_file_alone_and_keeps_an_edited_application(raftchaos: Callable[..., CliResult]) -> None:
+    write_project(raftchaos)
+    files = [Path("chaos/peer.yaml"), Path("chaos/application.yaml")]
+    for file in files:
+        file.write_text(file.read_text() + "# mine\n")
+    result = raftchaos("init", "--force", "--url", "http://127.0.0.1:1/other")
+    assert all(file.read_text().endswith("# mine\n") for file in files)
+    assert "/other" in Path("chaos/application.yaml.generated").read_text()
+    assert "application.yaml.generated" in result.err

@@ -52,3 +52,13 @@ def test_a_damaged_file_of_accepted_findings_is_an_error_that_names_it(tmp_path:
     file.write_text(text)
     with pytest.raises((UsageError, InvalidDocument), match=r"accepted\.yaml"):
         read_accepted(file)
+
+
+def test_an_update_keeps_a_copy_only_if_comments_would_be_lost(tmp_path: Path) -> None:
+    file = tmp_path / "accepted.yaml"
+    write_accepted(file, [AcceptedEntry("isolation:old", reason="ticket #4")])
+    write_accepted(file, read_accepted(file))
+    assert list(tmp_path.iterdir()) == [file]
+    file.write_text(file.read_text() + "# Ask Ann about these.\n")
+    write_accepted(file, read_accepted(file))
+    assert "Ask Ann" in (tmp_path / "accepted.yaml.bak").read_text()

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import shutil
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from raftchaos.cli import init_all
 from raftchaos.cli.init_all import Omission, find_omission
 from raftchaos.cli.init_files import read_acceptance
-from raftchaos.cli.init_service import write_experiments
+from raftchaos.cli.init_service import ServiceOptions, write_experiments
 from raftchaos.cli.onboarding.service_experiments import plan_experiments
 from raftchaos.cli.onboarding.service_plan import Dependency, ServicePlan
+from raftchaos.common.system.generated_files import MANIFEST_NAME
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import MappedService, ServiceInstance, ServiceMap
 
@@ -22,8 +27,8 @@ def service(name: str, kind: ServiceKind = ServiceKind.UNIT, nodes: str = "ab") 
     return MappedService(name=name, kind=kind, aliases=(), instances=instances)
 
 
-def write_shop(folder: Path) -> list[Path]:
-    plan = ServicePlan(service("shop"), [Dependency("db", None, "a")], has_application=False, objectives=["errors"])
+def write_shop(folder: Path, objective: str = "errors") -> list[Path]:
+    plan = ServicePlan(service("shop"), [Dependency("db", None, "a")], has_application=False, objectives=[objective])
     return write_experiments(folder, plan, list(plan_experiments(plan)), {}, force=True)
 
 
@@ -58,5 +63,65 @@ def test_earlier_experiments_are_replaced_only_by_force_and_never_if_they_have_p
 def test_a_replaced_file_keeps_its_acceptance(tmp_path: Path) -> None:
     file, other_file, *_ = write_shop(tmp_path)
     file.write_text(file.read_text().replace("  annotations:\n", "  annotations:\n    raftchaos.io/accepted: known\n"))
-    write_shop(tmp_path)
+    assert file in write_shop(tmp_path, "latency")
     assert (read_acceptance(file), read_acceptance(other_file)) == ("known", None)
+    assert "objective: latency" in file.read_text()
+
+
+def test_force_keeps_edits_and_deletions(tmp_path: Path) -> None:
+    edited, deleted, *unchanged = write_shop(tmp_path)
+    text = edited.read_text().replace("spec:\n", "spec:\n  safety: {requireApproval: true}\n")
+    edited.write_text(text)
+    deleted.unlink()
+    for objective in ("latency", "saturation"):
+        assert write_shop(tmp_path, objective) == unchanged
+        assert sorted(tmp_path.glob("experiments/*.yaml")) == sorted([edited, *unchanged])
+        assert edited.read_text() == text
+        assert f"objective: {objective}" in Path(f"{edited}.generated").read_text()
+
+
+def test_deleting_all_experiments_starts_over(tmp_path: Path) -> None:
+    files = write_shop(tmp_path)
+    shutil.rmtree(tmp_path / "experiments")
+    assert write_shop(tmp_path) == files
+
+
+@pytest.fixture
+def init_services(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[str]]:
+    """Return a function that runs `init --all` on a cluster with some services, and returns the folders' names."""
+
+    def plan_service(_: ServiceMap, options: ServiceOptions, *__: object) -> ServicePlan:
+        return ServicePlan(service(options.name), [Dependency("db", None, "a")], has_application=False)
+
+    monkeypatch.setattr(init_all, "plan_service", plan_service)
+    monkeypatch.setattr(init_all, "_try_experiments", lambda plan, _: list(plan_experiments(plan)))
+
+    def run(*names: str, force: bool = False) -> list[str]:
+        monkeypatch.setattr(init_all, "call_peer", lambda *_: replace(NO_LINKS, services=tuple(map(service, names))))
+        options = ServiceOptions("", (), (), (), (), watch_seconds=1)
+        init_all.init_all(tmp_path, options, peers="auto", output="json", force=force)
+        return sorted(folder.name for folder in tmp_path.glob("*/"))
+
+    return run
+
+
+def test_a_service_whose_folder_was_deleted_stays_excluded(
+    init_services: Callable[..., list[str]], tmp_path: Path
+) -> None:
+    assert init_services("shop", "billing") == ["billing", "shop"]
+    shutil.rmtree(tmp_path / "billing")
+    assert init_services("shop", "mail") == ["mail", "shop"]
+    assert init_services("shop", "mail", "billing", force=True) == ["mail", "shop"]
+
+    known_services = tmp_path / "known-services.txt"
+    known_services.write_text(known_services.read_text().replace("billing\n", "pay/Ledger  # never\n"))
+    assert init_services("billing", "pay/Ledger") == ["billing", "mail", "shop"]
+
+
+def test_a_service_that_may_have_been_excluded_under_0_4_0_is_left_out(
+    init_services: Callable[..., list[str]], tmp_path: Path
+) -> None:
+    write_shop(tmp_path / "shop")
+    (tmp_path / "shop" / MANIFEST_NAME).unlink()
+    assert init_services("shop", "billing") == ["shop"]
+    assert init_services("shop", "billing", "mail") == ["mail", "shop"]

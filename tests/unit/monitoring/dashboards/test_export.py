@@ -13,14 +13,21 @@ from setuptools import Distribution
 
 from raftchaos.cli.main import main
 from raftchaos.common.errors import UsageError
-from raftchaos.monitoring.dashboards.export import BUNDLE_DIRECTORY, DEFAULT_RUNBOOKS_URL, bundled_files, export
+from raftchaos.common.system.generated_files import text_digest
+from raftchaos.monitoring.dashboards.export import (
+    BUNDLE_DIRECTORY,
+    DEFAULT_RUNBOOKS_URL,
+    bundled_files,
+    export,
+    exported_files,
+)
 from raftchaos.monitoring.dashboards.prometheus_job import SCRAPE_INTERVAL
 
 PROJECT = Path(__file__).parents[4]
 
 
 def test_all_dashboards_and_monitoring_files_are_exported(tmp_path: Path) -> None:
-    exported = {file.relative_to(tmp_path) for file in export(tmp_path)}
+    exported = {file.relative_to(tmp_path) for file in export(exported_files(tmp_path))}
     expected = {file.relative_to(PROJECT / "grafana") for file in (PROJECT / "grafana" / "dashboards").glob("*.json")}
     expected |= {
         file.relative_to(PROJECT / "grafana") for file in (PROJECT / "grafana" / "provisioning").rglob("*.yaml")
@@ -46,7 +53,7 @@ def test_the_runbook_url_is_configurable(tmp_path: Path) -> None:
 )
 def test_an_address_that_would_break_the_files_is_refused(tmp_path: Path, address: str) -> None:
     with pytest.raises(UsageError, match="expected one that begins with https://"):
-        export(tmp_path, address)
+        export(exported_files(tmp_path), address)
     assert not list(tmp_path.iterdir())
 
 
@@ -58,7 +65,8 @@ def test_a_wheel_contains_all_bundled_files(monkeypatch: pytest.MonkeyPatch) -> 
     command = distribution.get_command_obj("build_py")
     command.ensure_finalized()
     (files,) = (names for package, *_, names in command.data_files if package == "raftchaos.monitoring.dashboards")
-    assert sorted(files) == sorted(str(file.relative_to(BUNDLE_DIRECTORY)) for file in bundled_files())
+    expected = [*bundled_files(), BUNDLE_DIRECTORY / "digests-0.4.0.json"]
+    assert sorted(files) == sorted(str(file.relative_to(BUNDLE_DIRECTORY)) for file in expected)
 
 
 def test_exported_files_do_not_conflict_with_existing_ones() -> None:
@@ -78,7 +86,7 @@ def test_grafana_knows_how_often_the_peers_are_scraped() -> None:
 
 def test_grafana_finds_the_dashboards_where_they_were_exported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    export(Path("a, b: c"))
+    export(exported_files(Path("a, b: c")))
     (provider,) = yaml.safe_load(Path("a, b: c/provisioning/dashboards/raftchaos.yaml").read_text())["providers"]
     assert provider["options"]["path"] == str(tmp_path / "a, b: c" / "dashboards")
 
@@ -86,7 +94,7 @@ def test_grafana_finds_the_dashboards_where_they_were_exported(tmp_path: Path, m
 def test_other_users_can_read_the_files_despite_a_strict_umask(tmp_path: Path) -> None:
     previous_umask = os.umask(0o077)
     try:
-        export(tmp_path / "new" / "monitoring")
+        export(exported_files(tmp_path / "new" / "monitoring"))
     finally:
         os.umask(previous_umask)
     modes = {stat.filemode(path.stat().st_mode) for path in tmp_path.rglob("*")}
@@ -108,3 +116,29 @@ def test_every_alert_has_a_runbook_a_severity_and_a_summary() -> None:
     assert all(alert["annotations"]["summary"].endswith(".") for alert in alerts)
     table = (PROJECT / "docs" / "guides" / "runbooks" / "README.md").read_text()
     assert all(f"| {alert['alert']} | {alert['labels']['severity']} |" in table for alert in alerts)
+
+
+def test_an_edited_file_outlasts_every_export(tmp_path: Path) -> None:
+    export(exported_files(tmp_path))
+    receivers = tmp_path / "prometheus" / "raftchaos-alertmanager.yml"
+    original = receivers.read_text()
+    receivers.write_text(original + "# mine\n")
+    for _ in range(2):
+        generated = exported_files(tmp_path)
+        export(generated, "https://wiki.example/runbooks")
+        (kept,) = generated.kept
+        assert (receivers.read_text(), Path(kept.new_version).read_text()) == (original + "# mine\n", original)
+
+
+def test_the_unedited_files_of_0_4_0_are_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    released, edited = "dashboards/raftchaos-overview.json", "dashboards/raftchaos-analytics.json"
+    digests_file = tmp_path / "digests.json"
+    digests_file.write_text(json.dumps(dict.fromkeys((released, edited), text_digest(f"see {DEFAULT_RUNBOOKS_URL}"))))
+    monkeypatch.setattr("raftchaos.monitoring.dashboards.export._RELEASED_DIGESTS_FILE", digests_file)
+    (tmp_path / "dashboards").mkdir()
+    (tmp_path / released).write_text("see https://wiki.example")
+    (tmp_path / edited).write_text("see https://wiki.example, and call Ann")
+    generated = exported_files(tmp_path)
+    export(generated, "https://wiki.example")
+    assert [kept.file for kept in generated.kept] == [str(tmp_path / edited)]
+    assert "panels" in json.loads((tmp_path / released).read_text())

@@ -18,7 +18,7 @@ from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import HostEnvironmentError, NoQuorum
 from raftchaos.common.network.http_client import http_session
-from raftchaos.monitoring.dashboards.export import export
+from raftchaos.monitoring.dashboards.export import export, exported_files
 from raftchaos.monitoring.dashboards.prometheus_job import ExportedJob, export_job, read_cluster
 from tests.support.api.secured_peer import SecuredPeer, bearer_header, secured_peer
 from tests.support.api_servers import served
@@ -38,13 +38,13 @@ class Exporter:
         self.secured = secured
         self.folder = folder
         self.token_file = folder / "prometheus" / "raftchaos-token"
-        export(folder)
+        export(exported_files(folder))
 
     async def export(self, *, gid: int | None = None, days_later: float = 0) -> ExportedJob:
         credentials = Credentials(socket=self.secured.socket)
         async with Client([self.secured.address], credentials=credentials, timeout=1) as client:
             cluster = await read_cluster(client)
-            return await export_job(client, cluster, self.folder, gid, time.time() + days_later * DAY)
+            return await export_job(client, cluster, exported_files(self.folder), gid, time.time() + days_later * DAY)
 
     def token(self) -> str:
         return self.token_file.read_text()
@@ -185,3 +185,14 @@ async def test_a_peer_that_may_be_out_of_date_makes_prometheus_connect_again(
     async with http_session() as session, session.get(f"http://{served.addresses[0]}{TARGETS}") as response:
         assert len(await response.json()) == len(served.peers[0].state.nodes)
         assert response.headers.get("Connection") == connection
+
+
+async def test_a_renewal_replaces_the_token_and_keeps_the_users_jobs(exporter: Exporter) -> None:
+    await exporter.export()
+    token = exporter.token()
+    config = exporter.folder / "prometheus" / "raftchaos.yml"
+    edited_text = config.read_text() + "- job_name: databases\n"
+    config.write_text(edited_text)
+    await exporter.export(days_later=185)
+    assert exporter.token() != token
+    assert config.read_text() == edited_text
