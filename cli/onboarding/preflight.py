@@ -169,18 +169,23 @@ def _check_sandbox() -> PreflightCheck:
 def _check_capabilities() -> Iterator[PreflightCheck]:
     """Check whether this machine provides the capabilities that faults require.
 
-    Requirements that are unmet for the same reason share one `PreflightCheck`, which lists all affected faults.
+    Requirements that are unmet for the same reason share one `PreflightCheck`, which lists all affected faults. So do
+    those that could not be tried for the same reason.
     """
     faults = list(FAULTS.values())
     checks_by_reason: dict[str, PreflightCheck] = {}
     for requirement in capabilities.REQUIREMENTS.values():
-        reason = capabilities.check_requirement(requirement.name)
-        if not reason:
+        problem, obstacle = capabilities.examine(requirement.name)
+        if problem:
+            reason = problem
+            fix = requirement.remedy
+        elif obstacle:
+            reason = f"could not be tried, so this may or may not work: {obstacle}"
+            fix = "repeat this as root, when the machine is less busy"
+        else:
             yield PreflightCheck(requirement.name, "ok", requirement.meaning)
             continue
-        check = checks_by_reason.setdefault(
-            reason, PreflightCheck(requirement.name, "limited", reason, (), requirement.remedy)
-        )
+        check = checks_by_reason.setdefault(reason, PreflightCheck(requirement.name, "limited", reason, (), fix))
         affected_features = [
             *check.unavailable_features,
             *(fault.type for fault in faults if requirement.name in fault.needs),

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hmac
+import ipaddress
 import resource
 import socket
 import sys
@@ -117,7 +118,7 @@ class Sidecar:
         """Capture the named destinations, of which port 0 means any, and the networks except for their gateways."""
         self._capture_rules = [_connections_to(host, port) + divert_to(self._port) for host, port in named]
         for gateway in gateways:
-            self._capture_rules += [*_recording(_connections_to(gateway)), _connections_to(gateway) + accept()]
+            self._capture_rules += [_recording_to(gateway), _connections_to(gateway) + accept()]
         self._capture_rules += [_connections_to(network) + divert_to(self._port) for network in networks]
         self._write_rules()
 
@@ -128,7 +129,7 @@ class Sidecar:
 
     def _write_rules(self) -> None:
         refusals = [_connections_to(*address) + divert_to(_CLOSED_PORT) for address in (*self._refused, *self._closed)]
-        recording = _recording(new_connections())
+        recording = [new_connections() + record_in(name, version) for version, name in UNTOUCHED_SETS.items()]
         guards = [lease_guard(LIVE_SET), own_connections() + accept()]
         self._table.replace_rules([*guards, *refusals, *self._capture_rules, *recording])
 
@@ -187,16 +188,17 @@ def _connections_to(network: str, port: int = 0) -> Rule:
     return rule + to_port(port) if port else rule
 
 
-def _recording(match: Rule) -> list[Rule]:
-    return [match + record_in(name, version) for version, name in UNTOUCHED_SETS.items()]
+def _recording_to(network: str) -> Rule:
+    version = ipaddress.ip_network(network, strict=False).version
+    return _connections_to(network) + record_in(UNTOUCHED_SETS[version], version)
 
 
 def check_kernel() -> None:
     """Exit with `KERNEL_UNSUITABLE_EXIT_CODE` unless the kernel accepts each kind of rule."""
     try:
-        match = _connections_to("192.0.2.0/24", _CLOSED_PORT)
-        rules = [lease_guard(LIVE_SET), *_recording(match), match + divert_to(_CLOSED_PORT)]
-        CaptureTable(LEASE_SECONDS).replace_rules(rules)
+        network = "192.0.2.0/24"
+        diversion = _connections_to(network, _CLOSED_PORT) + divert_to(_CLOSED_PORT)
+        CaptureTable(LEASE_SECONDS).replace_rules([lease_guard(LIVE_SET), _recording_to(network), diversion])
     except OSError as error:
         sys.stderr.write(f"{error.strerror}\n")
         sys.exit(KERNEL_UNSUITABLE_EXIT_CODE)

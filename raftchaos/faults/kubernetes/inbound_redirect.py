@@ -30,8 +30,9 @@ from raftchaos.faults.network import netns as network_netns
 from raftchaos.faults.network import nftables, ruleset, target_resolver, undo
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.nftables import install_rules
-from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.redirect.draining import drain_connections
+from raftchaos.faults.redirect.rules import render_inbound
+from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import TrafficAccess
@@ -40,8 +41,6 @@ from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec, to_proxy_name
 from raftchaos.proxy.spec.redirects import RedirectSpec
 
-_MANGLE_PRIORITY: Final = -150
-"""The priority of the TPROXY rule, which must run before the pod's own NAT."""
 _RULES_LOST_REASON: Final = "its nftables rules have expired or were deleted"
 _DRAIN_SECONDS: Final = 1.0
 """How long connections get to become idle at the end. It is short, because this time counts as part of the step."""
@@ -87,7 +86,7 @@ class PodRedirector:
             exempt_kubelet: Whether the kubelet's health probes are exempt from the faults.
 
         Raises:
-            Refused: If a pod declares no port.
+            Refused: If a pod declares no port, or this machine cannot redirect connections.
             NotFound: If a pod is not on this node.
         """
         targets = []
@@ -95,6 +94,7 @@ class PodRedirector:
             if not pod.ports:
                 raise Refused(f"the pod {pod} declares no port for the fault {self._fault_type}", hint="set `port`")
             (netns,) = target_resolver.resolve_namespaces(None, [pod])
+            capabilities.require(["transparentProxy"], f"put a proxy in front of the pod {pod}")
             for port in pod.ports:
                 targets.append(_proxy_target(pod, str(port)))
                 probes = [probe for probe in pod.probes if exempt_kubelet and probe.port == port]
@@ -163,14 +163,16 @@ class PodRedirector:
         """Redirect new connections to the proxy until the lease expires. Raises `InjectionFailed`."""
         pod_port = self._host.pod_ports[target]
         rule = self._rules[key, target]
-        builder = NftScriptBuilder(self._table, str(rule.undo_step["name"]))
-        builder.add_live_set(
-            ruleset.format_comment(key, self._fault_type), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
+        assert pod_port.proxy_port is not None
+        script = render_inbound(
+            self._table,
+            str(rule.undo_step["name"]),
+            ruleset.format_comment(key, self._fault_type),
+            lease_end - time.clock_gettime(time.CLOCK_BOOTTIME),
+            port=pod_port.port,
+            proxy_port=pod_port.proxy_port,
         )
-        proxy_port = pod_port.proxy_port
-        rules = [builder.lease_guard(), f'iifname != "lo" tcp dport {pod_port.port} tproxy to :{proxy_port}']
-        builder.add_chain("turn", rules, base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
-        (problem,) = await run_blocking(install_rules, [(pod_port.netns, builder.render())], self._host.inherited_fds)
+        (problem,) = await run_blocking(install_rules, [(pod_port.netns, script)], self._host.inherited_fds)
         if problem is not None:
             raise InjectionFailed(f"the connections of {target} cannot be redirected to a proxy: {problem}")
         rule.expires_at = lease_end

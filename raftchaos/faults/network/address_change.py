@@ -29,6 +29,7 @@ from raftchaos.faults.network.service_dns import Answer
 from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.process import pods
 from raftchaos.faults.process.procfs import oldest_pid
+from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.selection.model import Selection, Traffic
 
@@ -84,6 +85,7 @@ class AddressChange(NftFault[AddressChangeParameters]):
         traffic: Traffic,
     ) -> tuple[Selection, Traffic]:
         """Keep the addresses to which the name leads, and stop following the dependency to others."""
+        capabilities.require(["addressRules"], f"change the address of {parameters.name}")
         client = traffic.client
         pids = client.pids or next(pods.pod_pids(pod) for pod in node.pods if str(pod) == client.namespace.pod)
         settings = service_dns.read_resolver_settings(oldest_pid(pids), parameters.name)

@@ -36,8 +36,11 @@ _TYPE_DISTANCE: Final = 10
 _TTL_DISTANCE: Final = 6
 _NEW_TTL_SECONDS: Final = 1
 """A client that honors the TTL must not keep a new address for long after the revert."""
-_NAT_PRIORITY: Final = -110
-"""Before the host's own translations, since only the first applies."""
+_NAT_PRIORITY: Final = -120
+"""Before the host's own translations, since only the first applies.
+
+A current `nft list` prints a priority from -110 to -90 relative to `dstnat`, which nft 1.0.6 refuses in this hook.
+"""
 _ASKING_PORTS: Final = "typeof udp sport; flags dynamic,timeout; timeout 30s; size 65536"
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import errno
 import fcntl
 import os
 import subprocess
@@ -35,6 +36,12 @@ _CLONE_NEWNET: Final = 0x4000_0000
 _NS_GET_USERNS: Final = 0xB701
 """The ioctl that opens the user namespace which owns a namespace (ioctl_ns(2))."""
 _NOT_FOUND_MESSAGES: Final = ("No such file or directory", "Cannot find device", "No such device")
+_CIRCUMSTANTIAL_ERRORS: Final = (
+    *(errno.EPERM, errno.EACCES),
+    *(errno.ENOMEM, errno.ENOBUFS, errno.EMFILE, errno.ENFILE),
+    *(errno.EAGAIN, errno.EINTR, errno.ETIMEDOUT),
+)
+"""The errors that are due to a lack of permissions, resources or time, and not to the request."""
 
 
 class CommandError(Exception):
@@ -49,6 +56,11 @@ class CommandError(Exception):
     def is_not_found(self) -> bool:
         """Whether the command failed because the object that it refers to does not exist."""
         return any(text in self._output for text in _NOT_FOUND_MESSAGES)
+
+    @property
+    def is_refusal(self) -> bool:
+        """Whether the tool or the kernel has examined the request, and cannot do what it asks for."""
+        return bool(self._output) and not any(os.strerror(number) in self._output for number in _CIRCUMSTANTIAL_ERRORS)
 
 
 class NamespaceGoneError(Exception):
@@ -191,6 +203,8 @@ def _run_command(argv: list[str], text: str, fds: Sequence[int]) -> str:
         completed = spawn.run(argv, timeout=COMMAND_TIMEOUT_SECONDS, text=text, fds=fds)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CommandError(f"{Path(argv[0]).name} failed to run: {error}") from None
+    if completed.returncode < 0:
+        raise CommandError(f"{Path(argv[0]).name} was ended by signal {-completed.returncode}")
     if completed.returncode != 0:
         output = completed.stderr.strip() or completed.stdout.strip() or f"exit code {completed.returncode}"
         raise CommandError(f"{Path(argv[0]).name}: {output.splitlines()[0]}", output=output)

@@ -42,7 +42,7 @@ from raftchaos.faults.network import (
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.nftables import NamespacedScript, install_rules, refill_sets
 from raftchaos.faults.network.ruleset import Network, PacketAction, PacketMatch
-from raftchaos.faults.runtime import counters
+from raftchaos.faults.runtime import capabilities, counters
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.selection import rules as selection_rules
 from raftchaos.faults.selection.follower import Follower
@@ -215,6 +215,8 @@ class NftFault(CatalogFault[P], Generic[P]):
         allows_self_harm = SELF_HARM in node.disabled_safeguards
         if selection := Selection.of(parameters, node.environment):
             for traffic in self._host.services.resolve(selection, node.pods):
+                owner = traffic.client.owner or traffic.client.spared
+                capabilities.require(selection_rules.requirements(owner), "select the packets of single programs")
                 remote_networks = target_resolver.remote_networks(traffic)
                 found = self.locate_targets(parameters, traffic.client.namespace, allows_self_harm, remote_networks)
                 locations |= found

@@ -27,6 +27,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final
 
+from raftchaos.common.network.nat import NFPROTO_BY_IP_VERSION
 from raftchaos.common.network.netlink_codec import (
     NFPROTO_INET,
     decode_string,
@@ -97,6 +98,8 @@ _NFT_CMP_EQ: Final = 0
 _NFT_REG_1: Final = 1
 _NFT_REG32_00: Final = 8
 _REGISTER_BYTES: Final = 4
+_NFT_META_NFPROTO: Final = 15
+_NFT_META_L4PROTO: Final = 16
 _NFT_META_SKUID: Final = 10
 _NFT_META_SKGID: Final = 11
 _NFT_PAYLOAD_NETWORK_HEADER: Final = 1
@@ -308,6 +311,9 @@ def record_user_rule(table: str, chain: str, map_name: str, ip_version: int) -> 
     key_register = _NFT_REG32_00
     value_register = key_register + 2 + address_bytes // _REGISTER_BYTES
     expressions = [
+        # Without these conditions, `nft list` would print the fields in a form that it cannot read again.
+        _meta_equals(_NFT_META_NFPROTO, NFPROTO_BY_IP_VERSION[ip_version]),
+        _meta_equals(_NFT_META_L4PROTO, bytes([socket.IPPROTO_TCP])),
         _expression("payload", key_register, _NFT_PAYLOAD_TRANSPORT_HEADER, 0, 2),
         _expression("payload", key_register + 1, _NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2),
         _expression("payload", key_register + 2, _NFT_PAYLOAD_NETWORK_HEADER, address_offset, address_bytes),
@@ -337,7 +343,7 @@ def _create_owned_table(owner: socket.socket, family: int, table: str, hook: byt
         raise netlink.kernel_error(error_number)
 
 
-def _meta_equals(key: int, value: int) -> bytes:
+def _meta_equals(key: int, value: int | bytes) -> bytes:
     return _expression("meta", _NFT_REG_1, key) + _expression("cmp", _NFT_REG_1, _NFT_CMP_EQ, _register_value(value))
 
 
@@ -345,8 +351,8 @@ def _expression(name: str, *arguments: int | str | bytes) -> bytes:
     return encode_attribute(_LIST_ITEM, _numbered_attributes(name, _numbered_attributes(*arguments)), nested=True)
 
 
-def _register_value(number: int) -> bytes:
-    return encode_attribute(_DATA_VALUE, struct.pack("=I", number))
+def _register_value(value: int | bytes) -> bytes:
+    return encode_attribute(_DATA_VALUE, struct.pack("=I", value) if isinstance(value, int) else value)
 
 
 def _numbered_attributes(*values: int | str | bytes) -> bytes:

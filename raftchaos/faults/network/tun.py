@@ -96,8 +96,14 @@ def create_device(device_fd: int, mtu: int = _DEVICE_MTU) -> int:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         fcntl.ioctl(sock, _SIOCSIFMTU, _NUMBER_REQUEST.pack(name, mtu))
         fcntl.ioctl(sock, _SIOCSIFTXQLEN, _NUMBER_REQUEST.pack(name, DEVICE_QUEUE_PACKETS))
-        fcntl.ioctl(sock, _SIOCSIFFLAGS, _FLAGS_REQUEST.pack(name, _IFF_UP))
+    bring_up(decode_string(name))
     return socket.if_nametoindex(decode_string(name))
+
+
+def bring_up(interface: str) -> None:
+    """Bring up a new interface. Raises `OSError`."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        fcntl.ioctl(sock, _SIOCSIFFLAGS, _FLAGS_REQUEST.pack(interface.encode(), _IFF_UP))
 
 
 def _open_sockets(stack: contextlib.ExitStack, interface: str) -> list[socket.socket]:

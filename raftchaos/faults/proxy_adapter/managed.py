@@ -30,6 +30,7 @@ from raftchaos.faults.redirect.plan import RedirectPlan
 from raftchaos.faults.redirect.shared import SharedRedirect, key_directory
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.selection import rules as selection_rules
 from raftchaos.faults.selection.model import Selection
 from raftchaos.faults.spec.catalog_text import explain_protocol_mismatch
 from raftchaos.faults.spec.safeguards import SELF_HARM
@@ -46,6 +47,10 @@ from raftchaos.proxy.spec.proxy_spec import FaultSpec, encode_for_proxy
 _DATABASE_FAULTS: Final = frozenset(
     {"amqp_error", "kafka_error", "mongodb_error", "mysql_error", "postgresql_error", "redis_error"}
 )
+
+_REDIRECT_NEEDS: Final = ("netAdmin", "sysAdmin", "switchUser", "nftables")
+"""The rules are compiled in an empty network namespace, and the proxy calls servers as their clients' users."""
+_REDIRECT_PURPOSE: Final = "redirect the calls of a running program"
 
 
 class ProxyFault(CatalogFault[ProxyParameters]):
@@ -136,8 +141,10 @@ class ProxyFault(CatalogFault[ProxyParameters]):
     def _resolve_redirects(
         self, selection: Selection, parameters: ProxyParameters, node: NodeContext
     ) -> tuple[str, ...]:
-        if reason := _redirects_unsupported_reason():
-            raise Refused(f"this node cannot redirect the calls of a running program: {reason}")
+        if not portability.IS_LINUX:
+            raise Refused(f"this node cannot {_REDIRECT_PURPOSE}: it needs Linux")
+        capabilities.require(_REDIRECT_NEEDS, _REDIRECT_PURPOSE)
+        capabilities.require(["ownedTables", "redirectRules"], _REDIRECT_PURPOSE)
         plans = {self.target_prefix + plan.name: plan for plan in self._plan_redirects(selection, parameters, node)}
         for target, plan in plans.items():
             self._redirect_plans[target] = plan
@@ -157,7 +164,12 @@ class ProxyFault(CatalogFault[ProxyParameters]):
                 redirect_plan.check_readable(plan, self.type, needs_certificate=parameters.needs_issued_certificate)
         for plan in plans:
             if plan.name not in self._host.redirects:
-                check_firewall(plan.traffic.client, plan.direct_connections(self._host.own_pids()).find_closable())
+                client = plan.traffic.client
+                capabilities.require(selection_rules.requirements(client.owner or client.spared), _REDIRECT_PURPOSE)
+                open_connections = plan.direct_connections(self._host.own_pids()).find_closable()
+                if open_connections:
+                    capabilities.require(["socketDestroy"], f"redirect {plan.connections_label}, as some are open")
+                check_firewall(client, open_connections)
         return plans
 
     def _requires_http(self, parameters: ProxyParameters) -> bool:
@@ -351,7 +363,7 @@ class RedirectFault(ProxyFault):
 
     def unsupported_reason(self) -> str | None:
         """Describe what this machine lacks for a redirect, or return None."""
-        return _redirects_unsupported_reason()
+        return capabilities.unsupported_reason(_REDIRECT_NEEDS) if portability.IS_LINUX else "it needs Linux"
 
     def _disables_tls(self, plan: RedirectPlan) -> bool:
         return redirect_plan.needs_plain_sql(plan, self._host.own_pids())
@@ -394,15 +406,6 @@ def _resolve_upstreams(names: Collection[str], upstreams: Mapping[str, str]) -> 
             hosts[name], _, _ = parse_service(upstreams[name])
     addresses_by_host = host_resolver.resolve_each_blocking(hosts.values())
     return {name: frozenset(map(str, addresses_by_host.get(hosts.get(name, ""), ()))) for name in names}
-
-
-def _redirects_unsupported_reason() -> str | None:
-    if not portability.IS_LINUX:
-        return "it needs Linux"
-    if not all(map(capabilities.has_capability, ("CAP_SETUID", "CAP_SETGID"))):
-        return "the peer lacks CAP_SETUID and CAP_SETGID, with which it calls servers as their clients' users"
-    # The rules are compiled in an empty network namespace, and creating one needs CAP_SYS_ADMIN.
-    return capabilities.unsupported_reason(("netAdmin", "nftables", "sysAdmin"))
 
 
 def build_proxy_fault(name: str, host: Host) -> ProxyFault:

@@ -13,7 +13,8 @@ what it did.
 
 Before a run:
 
-- `capabilities` checks whether this machine has the features and permissions that each fault requires.
+- `capabilities` checks whether this machine has the features and permissions that each fault requires. For that,
+  `trials` installs the `sample_rules` and tries other features in a network namespace of its own.
 - `targets` resolves and authorizes the targets of a step, and `target_cache` keeps the results until injection.
 - `blast_radius` determines which Kubernetes pods a fault on a target would affect.
 

@@ -1,35 +1,32 @@
 """The features and permissions that faults require of a machine, with a check and a remedy for each.
 
-A check returns a description of what is missing, or None. A check attempts the real operation whenever it can do so
-without side effects, because an installed package proves nothing about the kernel or the permissions. Results are
-cached for the life of the process.
+A check returns a description of what is missing, or None. It attempts the real operation where it can (see `trials`),
+because an installed package proves nothing about the kernel or the permissions.
+
+A requirement is checked when it is first asked for. Those that a fault always has, its `needs`, decide at the peer's
+start whether the node offers it. Those that depend on the target are asked for when that is resolved, and thus in a dry
+run too. A check without a result refuses nothing.
 """
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import os
-import subprocess
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
+from raftchaos.common.errors import Refused
 from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT
 from raftchaos.common.subprocesses import spawn
-from raftchaos.faults.network import netns, tun
+from raftchaos.faults.network import tun
+from raftchaos.faults.runtime import sample_rules, trials
+from raftchaos.faults.runtime.trials import InconclusiveTrialError, has_capability
 
-CHECK_TIMEOUT_SECONDS: Final = 5.0
-_CAPABILITY_BITS: Final = {
-    "CAP_KILL": 5,
-    "CAP_SETGID": 6,
-    "CAP_SETUID": 7,
-    "CAP_NET_ADMIN": 12,
-    "CAP_NET_RAW": 13,
-    "CAP_SYS_ADMIN": 21,
-}
-"""The capability numbers from linux/capability.h."""
+_RECHECK_SECONDS: Final = 10.0
+"""The time for which an unmet or undecided requirement is remembered. One that is met is never checked again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,56 +39,79 @@ class Requirement:
     remedy: str
     """The action by which an administrator meets the requirement."""
     check: Callable[[], str | None]
-    """Returns a description of what is missing, or None if this machine meets the requirement."""
+    """Returns a description of what is missing, or None. It may raise `InconclusiveTrialError`."""
     also_needed_for: str | None = None
     """Optional features that also need this requirement, beyond the faults that always need it. Shown to users."""
 
 
-def unsupported_reason(names: Sequence[str]) -> str | None:
-    """Describe the named requirements that are not met, with their remedies. Return None if all are met.
+class Finding(NamedTuple):
+    """The result of checking a requirement. The requirement is known to be met if both fields are None."""
+
+    problem: str | None = None
+    """A description of what is missing."""
+    obstacle: str | None = None
+    """The reason why the check had no result."""
+
+
+_findings: Final[dict[Requirement, tuple[Finding, float]]] = {}
+"""The latest finding for each requirement, with its time in `time.monotonic` seconds."""
+
+
+def examine(name: str) -> Finding:
+    """Check a requirement, unless an earlier result still holds. The call may block for some tenths of a second."""
+    requirement = REQUIREMENTS[name]
+    if requirement in _findings:
+        finding, checked_at = _findings[requirement]
+        if finding == Finding() or time.monotonic() - checked_at < _RECHECK_SECONDS:
+            return finding
+    try:
+        finding = Finding(problem=requirement.check())
+    except InconclusiveTrialError as error:
+        finding = Finding(obstacle=str(error))
+    _findings[requirement] = (finding, time.monotonic())
+    return finding
+
+
+def check_requirement(name: str) -> str | None:
+    """Describe what is missing for a requirement, or return None if nothing is known to be."""
+    return examine(name).problem
+
+
+def unsupported_reason(names: Iterable[str]) -> str | None:
+    """Describe the named requirements that are not met, with their remedies. Return None if there are none.
 
     Raises:
         KeyError: If a name is not in `REQUIREMENTS`.
     """
-    unmet = [(REQUIREMENTS[name], problem) for name in names if (problem := check_requirement(name))]
-    return "; ".join(f"{problem} ({requirement.remedy})" for requirement, problem in unmet) or None
+    return "; ".join(f"{problem} ({remedy})" for problem, remedy in _find_remedies(names).items()) or None
 
 
-@functools.cache
-def check_requirement(name: str) -> str | None:
-    """Describe what is missing for a requirement, or return None if it is met."""
-    return REQUIREMENTS[name].check()
+def require(names: Iterable[str], purpose: str) -> None:
+    """Raise `Refused` if any of the named requirements is not met. `purpose` completes "this node cannot"."""
+    if remedies := _find_remedies(names):
+        hint = "; ".join(dict.fromkeys(remedies.values()))
+        raise Refused(f"this node cannot {purpose}: {'; '.join(remedies)}", hint=hint)
 
 
-def has_capability(name: str) -> bool:
-    """Return whether a Linux capability is in this process's effective set. See capabilities(7)."""
-    for line in Path("/proc/self/status").read_text().splitlines():
-        if line.startswith("CapEff:"):
-            effective_mask = int(line.split()[1], 16)
-            return bool(effective_mask & (1 << _CAPABILITY_BITS[name]))
-    return False
-
-
-def try_command(*command: str) -> str | None:
-    """Run a command. Return None if it succeeds, or else an error message with the command's last line of output."""
-    try:
-        completed = spawn.run(command, timeout=CHECK_TIMEOUT_SECONDS)
-    except FileNotFoundError:
-        return f"{command[0]} is not installed"
-    except (OSError, subprocess.TimeoutExpired) as error:
-        return f"cannot run {command[0]}: {error}"
-    if completed.returncode == 0:
-        return None
-    output = completed.stderr.strip() or completed.stdout.strip() or f"exit code {completed.returncode}"
-    return f"{' '.join(command)}: {output.splitlines()[-1]}"
+def _find_remedies(names: Iterable[str]) -> dict[str, str]:
+    """Return a remedy for each distinct problem."""
+    remedies: dict[str, str] = {}
+    for name in names:
+        if problem := check_requirement(name):
+            remedies.setdefault(problem, REQUIREMENTS[name].remedy)
+    return remedies
 
 
 def _always_met() -> None:
     return None
 
 
-def _capability_check(name: str) -> Callable[[], str | None]:
-    return lambda: None if has_capability(name) else f"the peer lacks the capability {name}"
+def _capability_check(*names: str) -> Callable[[], str | None]:
+    def check() -> str | None:
+        missing = [name for name in names if not has_capability(name)]
+        return f"the peer lacks the capability {missing[0]}" if missing else None
+
+    return check
 
 
 def _program_check(*names: str) -> Callable[[], str | None]:
@@ -99,60 +119,37 @@ def _program_check(*names: str) -> Callable[[], str | None]:
     return lambda: None if any(spawn.find_program(name) for name in names) else f"{' or '.join(names)} is not installed"
 
 
-def _check_nftables() -> str | None:
-    # `nft --check` needs CAP_NET_ADMIN. If that is missing, the separate requirement `netAdmin` reports it.
-    if not has_capability("CAP_NET_ADMIN"):
-        return _program_check("nft")()
-    return try_command("nft", "--check", "add", "table", "inet", "raftchaos")
-
-
-def _try_in_new_netns(*command: str) -> str | None:
-    """Try a command in a new network namespace, so that it does not affect the host.
-
-    If this process lacks the permission to create a namespace, the function only checks that the program is installed.
-    Any other problem is then detected only when a fault is injected.
-    """
-    if not (has_capability("CAP_SYS_ADMIN") and has_capability("CAP_NET_ADMIN")):
-        return _program_check(command[0])()
-    try:
-        return netns.call_in_empty_namespace(lambda: try_command(*command))
-    except netns.CommandError as error:
-        return str(error)
+def _rules_check(render: Callable[[], sample_rules.Sample]) -> Callable[[], str | None]:
+    return functools.partial(trials.try_rules, render)
 
 
 @functools.cache
 def has_netem() -> bool:
     """Return whether to delay packets with netem, the kernel's network emulator, rather than through a TUN device."""
-    if _try_in_new_netns("tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms"):
-        return False
-    # Without CAP_SYS_ADMIN, netem was not really tried. It is then used if it is loaded or is the only chance.
-    return has_capability("CAP_SYS_ADMIN") or Path("/sys/module/sch_netem").exists() or _check_tun() is not None
+    try:
+        return trials.try_netem() is None
+    except InconclusiveTrialError:  # Use netem if it is loaded, or is the only chance.
+        return Path("/sys/module/sch_netem").exists() or _check_tun_access() is not None
 
 
 def _check_packet_delay() -> str | None:
-    problem = None if has_netem() else _check_tun()
-    if problem:
+    if problem := _program_check("ip")():
+        return problem
+    if has_netem():
+        return trials.try_netem()
+    if problem := _check_tun_access() or trials.try_tun_delay():
         return f"netem is not available, and a TUN device cannot replace it: {problem}"
-    return _program_check("ip")()
-
-
-def _check_tun() -> str | None:
-    if not has_capability("CAP_NET_RAW"):
-        return "the peer lacks the capability CAP_NET_RAW"
-    if not os.access(tun.CONTROL_DEVICE, os.R_OK | os.W_OK):
-        return f"the peer cannot open {tun.CONTROL_DEVICE}"
-    if not has_capability("CAP_SYS_ADMIN"):
-        return None
-    try:
-        with contextlib.ExitStack() as stack:
-            netns.call_in_empty_namespace(lambda: tun.attach(stack, "raftchaos", "lo", {1: 0}))
-    except (OSError, netns.CommandError) as error:
-        return str(error)
     return None
 
 
-def _check_traffic_control() -> str | None:
-    return _try_in_new_netns("tc", "qdisc", "add", "dev", "lo", "root", "tbf", "rate", "1mbit", "burst", "32k", "latency", "1s")  # fmt: skip # noqa: E501
+def _check_tun_access() -> str | None:
+    if not has_capability("CAP_NET_RAW"):
+        return "the peer lacks the capability CAP_NET_RAW"
+    try:
+        os.close(os.open(tun.CONTROL_DEVICE, os.O_RDWR | os.O_CLOEXEC))
+    except OSError as error:
+        return f"the peer cannot open {tun.CONTROL_DEVICE}: {error.strerror}"
+    return None
 
 
 def _check_cgroup2() -> str | None:
@@ -197,6 +194,8 @@ _CAPABILITY_REMEDY: Final = (
     "start the peer as root, or give it the capability with AmbientCapabilities= in its systemd unit or --cap-add for "
     "its container"
 )
+_REDIRECTS: Final = "proxy faults with `dependency` or `externalHost`"
+_NFT_REMEDY: Final = "install nftables 1.0.2 or later"
 
 REQUIREMENTS: Final[dict[str, Requirement]] = {
     requirement.name: requirement
@@ -230,14 +229,82 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
             _capability_check("CAP_KILL"),
             "faults on other users' processes",
         ),
-        Requirement("nftables", "nftables in the kernel, and nft", "install the package nftables", _check_nftables),
         Requirement(
-            "trafficControl", "tbf in the kernel, and tc", "install the package iproute2", _check_traffic_control
+            "switchUser",
+            "the permission to act as other users (CAP_SETUID and CAP_SETGID)",
+            _CAPABILITY_REMEDY,
+            _capability_check("CAP_SETUID", "CAP_SETGID"),
+            _REDIRECTS,
+        ),
+        Requirement(
+            "nftables", "nftables in the kernel, and nft", _NFT_REMEDY, _rules_check(sample_rules.packet_faults)
+        ),
+        Requirement(
+            "socketMatch",
+            "rules that select the sockets of a user",
+            f"{_NFT_REMEDY}, and the kernel module nft_socket",
+            _rules_check(sample_rules.selection_by_user),
+            "faults that select a service by its user",
+        ),
+        Requirement(
+            "cgroupMatch",
+            "rules that select the sockets of a cgroup",
+            f"{_NFT_REMEDY}, and Linux 5.13 or later with the module nft_socket",
+            _rules_check(sample_rules.selection_by_cgroup),
+            "faults and probes that select a service by its cgroup",
+        ),
+        Requirement(
+            "ownedTables",
+            "nftables tables that end with their process",
+            "upgrade to Linux 5.13 or later",
+            trials.try_owned_table,
+            f"{_REDIRECTS}, and the `service` probe",
+        ),
+        Requirement(
+            "redirectRules",
+            "rules that redirect calls to a proxy",
+            f"{_NFT_REMEDY}, and the kernel modules nft_redir, nft_nat, nft_ct and nft_socket",
+            _rules_check(sample_rules.redirect),
+            _REDIRECTS,
+        ),
+        Requirement(
+            "transparentProxy",
+            "rules that deliver a pod's connections to a proxy (TPROXY)",
+            f"{_NFT_REMEDY}, and the kernel module nft_tproxy",
+            _rules_check(sample_rules.inbound_redirect),
+            "proxy faults in front of a pod",
+        ),
+        Requirement(
+            "packetLog",
+            "rules that copy packets to the peer",
+            f"{_NFT_REMEDY}, and the kernel modules nft_log, nfnetlink_log and nft_socket",
+            _rules_check(sample_rules.observation),
+            "the `service` probe",
+        ),
+        Requirement(
+            "addressRules",
+            "rules that change DNS responses and translate addresses",
+            f"{_NFT_REMEDY}, and the kernel module nft_nat",
+            _rules_check(sample_rules.address_change),
+            "address_change",
+        ),
+        Requirement(
+            "socketDestroy",
+            "a kernel that can close the connections of other programs",
+            "boot a kernel that has CONFIG_INET_DIAG_DESTROY and the module tcp_diag",
+            trials.try_closing_connection,
+            "redirects of connections that are already open",
+        ),
+        Requirement(
+            "trafficControl",
+            "htb and tbf in the kernel, and tc",
+            "install the package iproute2 (on RHEL, iproute-tc), and the kernel modules sch_htb and sch_tbf",
+            trials.try_bandwidth_limit,
         ),
         Requirement(
             "packetDelay",
             "iproute2, and netem in the kernel or else Linux 5.17 with /dev/net/tun and CAP_NET_RAW",
-            "install the package iproute2, and load sch_netem or tun",
+            "install the package iproute2 (on RHEL, iproute-tc and kernel-modules-extra), and load sch_netem or tun",
             _check_packet_delay,
         ),
         Requirement(

@@ -25,6 +25,13 @@ _RECORDING_PRIORITY: Final = -310
 _CONNECTION_SET_OPTIONS: Final = "flags dynamic,timeout; timeout 10m; size 262144"
 
 
+def requirements(owner: SocketOwner | None) -> tuple[str, ...]:
+    """Return the names of the `capabilities` that the rules for an owner's sockets need."""
+    if owner is None:
+        return ()
+    return ("cgroupMatch",) if owner.cgroups else ("socketMatch",)
+
+
 def outgoing_conditions(builder: NftScriptBuilder, traffic: Traffic) -> list[str]:
     """Return the conditions for the packets that the client sends. The rules of `sparing_rules` must come first."""
     return _conditions(builder, traffic, is_outgoing=True)

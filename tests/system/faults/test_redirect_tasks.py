@@ -96,8 +96,9 @@ def test_a_pool_that_never_reconnects_fails(system: RunningSystem) -> None:
 def test_a_redirect_is_tried_once_more_if_nft_was_too_slow(system: RunningSystem) -> None:
     slow_once = '[ "$1" = -f ] && mkdir /run/system/was-slow && exec sleep 60'
     (system.b.folder / "slow-nft").write_text(f'#!/bin/sh\n{slow_once}\nexec /usr/sbin/nft "$@"\n')
-    system.b.run("install slow-nft /usr/local/bin/nft")
     write_experiment(system.a, "latency", latencyMs=20)
+    system.a.run("raftchaos run experiment.json --dry-run")  # The node tries its features once, also with nft.
+    system.b.run("install slow-nft /usr/local/bin/nft")
     result = result_of(system.a, submit(system.a))
     assert result["verdict"] == "passed"
     assert "the redirect on b was not active in time at the first attempt" in result["reason"]

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import threading
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from raftchaos.common.counters.interface import Meter
-from raftchaos.common.errors import NotFound, RevertFailed, UsageError
+from raftchaos.common.errors import NotFound, Refused, RevertFailed, UsageError
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
@@ -17,8 +18,9 @@ from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.runtime.capabilities import REQUIREMENTS, Requirement
+from raftchaos.faults.runtime.capabilities import REQUIREMENTS, Finding, Requirement
 from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.trials import InconclusiveTrialError
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_data_plane import FakeDataPlane
@@ -48,6 +50,24 @@ def test_every_requirement_check_returns_none_or_one_line() -> None:
 def test_a_missing_requirement_is_reported_with_its_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(REQUIREMENTS, "gold", Requirement("gold", "gold", "dig", lambda: "there is no gold here"))
     assert capabilities.unsupported_reason(["proxy", "gold"]) == "there is no gold here (dig)"
+
+
+def test_a_target_is_refused_with_each_cause_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("gold", "silver"):
+        monkeypatch.setitem(REQUIREMENTS, name, Requirement(name, name, "dig", lambda: "there is no mine"))
+    with pytest.raises(Refused) as refused:
+        capabilities.require(["proxy", "gold", "silver"], "mint coins")
+    assert (refused.value.message, refused.value.hint) == ("this node cannot mint coins: there is no mine", "dig")
+
+
+def test_only_a_requirement_that_is_met_is_remembered_for_good(monkeypatch: pytest.MonkeyPatch) -> None:
+    check = Mock(side_effect=[InconclusiveTrialError("busy"), "there is no gold here", None])
+    monkeypatch.setitem(REQUIREMENTS, "gold", Requirement("gold", "gold", "dig", check))
+    assert capabilities.examine("gold") == Finding(obstacle="busy")
+    assert capabilities.unsupported_reason(["gold"]) is None, "an inconclusive trial refuses nothing"
+    monkeypatch.setattr(capabilities, "_RECHECK_SECONDS", 0)
+    findings = [capabilities.examine("gold") for _ in range(3)]
+    assert findings == [Finding(problem="there is no gold here"), Finding(), Finding()]
 
 
 async def test_a_fault_that_the_host_does_not_support_is_not_offered(tmp_path: Path) -> None:

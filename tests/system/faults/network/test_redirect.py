@@ -581,3 +581,29 @@ async def test_mysql_keeps_a_transaction_that_a_select_has_begun(node: Node, tmp
     with pytest.raises(pymysql.OperationalError):
         idle.ping(reconnect=False)
     reader.commit()
+
+
+@pytest.mark.parametrize(
+    ("requirement", "parameters"),
+    [
+        ("ownedTables", {"externalHost": PROVIDER}),
+        ("redirectRules", {"externalHost": PROVIDER}),
+        ("transparentProxy", {}),
+    ],
+)
+async def test_a_dry_run_refuses_what_the_host_cannot_do(node, monkeypatch, requirement, parameters):
+    lacking = replace(capabilities.REQUIREMENTS[requirement], check=lambda: "the kernel lacks it")
+    monkeypatch.setitem(capabilities.REQUIREMENTS, requirement, lacking)
+    with pytest.raises(Refused, match="the kernel lacks it") as refused:
+        node.inbound_fault("latency", latencyMs=1, **parameters).foretell()
+    assert refused.value.hint == lacking.remedy
+
+
+async def test_a_kernel_that_closes_no_connections_refuses_only_a_redirect_of_open_ones(node, monkeypatch):
+    lacking = replace(capabilities.REQUIREMENTS["socketDestroy"], check=lambda: "the kernel lacks it")
+    monkeypatch.setitem(capabilities.REQUIREMENTS, "socketDestroy", lacking)
+    fault = node.fault("latency", latencyMs=1)
+    assert fault.resolve()
+    node.connect()
+    with pytest.raises(Refused, match="as some are open: the kernel lacks it"):
+        fault.resolve()

@@ -14,7 +14,7 @@ from raftchaos.cli.onboarding.preflight import PreflightCheck, check_disk, check
 from raftchaos.common import limits
 from raftchaos.common.network.address import format_address
 from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.runtime.capabilities import REQUIREMENTS
+from raftchaos.faults.runtime.capabilities import REQUIREMENTS, Finding
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.peer.config import PeerSettings
 
@@ -22,7 +22,7 @@ from raftchaos.peer.config import PeerSettings
 @pytest.fixture(autouse=True)
 def nothing_lacks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Treat all requirements of faults as met, since their checks have their own tests."""
-    monkeypatch.setattr(capabilities, "check_requirement", lambda name: None)
+    monkeypatch.setattr(capabilities, "examine", lambda name: Finding())
     monkeypatch.setattr(preflight, "listening_programs", dict)
 
 
@@ -71,7 +71,7 @@ def test_a_missing_requirement_is_reported_once_with_all_faults_that_need_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     missing = {"nftables": "nft is not installed", "systemd": "no systemd", "cgroup2": "v1", "ioController": "v1"}
-    monkeypatch.setattr(capabilities, "check_requirement", missing.get)
+    monkeypatch.setattr(capabilities, "examine", lambda name: Finding(missing.get(name)))
     checks = run_checks(tmp_path)
     affected_faults = tuple(fault.type for fault in FAULTS.values() if "nftables" in fault.needs)
     assert checks["nftables"] == PreflightCheck(
@@ -80,6 +80,14 @@ def test_a_missing_requirement_is_reported_once_with_all_faults_that_need_it(
     assert checks["systemd"].unavailable_features == ("process_restart of a unit",)
     assert "disk_throttle" in checks["cgroup2"].unavailable_features
     assert "ioController" not in checks
+
+
+def test_a_requirement_that_could_not_be_tried_is_not_ok(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    findings = {"transparentProxy": Finding(obstacle="nft timed out")}
+    monkeypatch.setattr(capabilities, "examine", lambda name: findings.get(name, Finding()))
+    check = run_checks(tmp_path)["transparentProxy"]
+    assert (check.state, check.observed.endswith("nft timed out")) == ("limited", True)
+    assert check.fix != REQUIREMENTS["transparentProxy"].remedy
 
 
 def test_every_requirement_is_needed_by_something() -> None:
