@@ -27,7 +27,7 @@ from raftchaos.probes.service.ipc import ReportRequest, TrafficReport
 
 ObservationResult = ServiceActivity | ServiceNotObservable
 
-_REQUIREMENTS: Final = ("netAdmin", "sysAdmin", "nftables", "ownedTables", "packetLog")
+_REQUIREMENTS: Final = ("netAdmin", "sysAdmin", *capabilities.OBSERVATION_FEATURES)
 _UPDATES_PER_SECOND: Final = 4
 _MAX_LATENESS_SECONDS: Final = 1.0
 """A report that is later than this covers more than two seconds, so that its messages cannot be placed in time."""

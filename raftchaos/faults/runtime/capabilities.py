@@ -25,6 +25,8 @@ from raftchaos.faults.network import tun
 from raftchaos.faults.runtime import sample_rules, trials
 from raftchaos.faults.runtime.trials import InconclusiveTrialError, has_capability
 
+OBSERVATION_FEATURES: Final = ("ownedTables", "packetLog")
+"""The requirements of the `service` probe, besides its permissions."""
 _RECHECK_SECONDS: Final = 10.0
 """The time for which an unmet or undecided requirement is remembered. One that is met is never checked again."""
 

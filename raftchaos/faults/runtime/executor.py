@@ -36,7 +36,9 @@ from raftchaos.common.errors import (
     Refused,
     TargetNoLongerExists,
 )
+from raftchaos.common.system import portability
 from raftchaos.common.system.clock import Clock
+from raftchaos.common.system.threads import run_blocking
 from raftchaos.common.text import join_names
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Fault, Host
@@ -48,7 +50,7 @@ from raftchaos.faults.proxy_adapter.managed import ProxyFault
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.results.target_loss import TargetLoss
-from raftchaos.faults.runtime import counters
+from raftchaos.faults.runtime import capabilities, counters
 from raftchaos.faults.runtime.drift import take_inventory
 from raftchaos.faults.runtime.error_guard import build_supported_faults, wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import (
@@ -183,6 +185,11 @@ class FaultExecutor:
         """Describe what the faults of a step would do on this node, without injecting them."""
         phrases_by_fault = await self._resolver.resolve(step, self._decode(step), report_dry_run)
         return tuple(phrase for phrases in phrases_by_fault for phrase in phrases)
+
+    async def check_service_probe(self) -> None:
+        """Raise `Refused` if this machine lacks a feature with which a `service` probe watches a service."""
+        if portability.IS_LINUX:
+            await run_blocking(capabilities.require, capabilities.OBSERVATION_FEATURES, "run the `service` probe")
 
     def _decode(self, step: ResolvedStep) -> list[DecodedFault]:
         """Look up the faults of a step and decode their parameters into typed objects."""

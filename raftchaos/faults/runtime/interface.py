@@ -75,6 +75,10 @@ class RunExecutor(Protocol):
         """
         ...
 
+    async def check_service_probe(self) -> None:
+        """Raise `Refused` if this machine lacks a feature with which a `service` probe watches a service."""
+        ...
+
     async def start(
         self, run: str, step: ResolvedStep, targets: tuple[str, ...], seed: int, permit: Callable[[], float]
     ) -> None:

@@ -27,6 +27,7 @@ from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults.runtime.interface import DryRunDetails, RunExecutor
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.probes.catalog import service
 
 CAPABILITY_TIMEOUT: Final = 2.5
 """The time for the target nodes to report whether they can run a task.
@@ -64,6 +65,8 @@ class CapabilityRequest(PeerMessage, frozen=True):
     to: str
     steps: bytes
     """The steps, already serialized, so that one serialization serves all recipients."""
+    has_service_probe: bool = False
+    """Whether the node would also have to watch a service while it runs the steps."""
 
 
 class CapabilityResponse(PeerMessage, frozen=True):
@@ -136,7 +139,8 @@ class CapabilityChecker:
             Refused: If too few nodes can run a step. The message gives their reasons.
         """
         steps = (*orchestration.steps_for_nodes, *orchestration.redirects)
-        capabilities = await self.query(steps, nodes)
+        has_service_probe = any(probe.type == service.PROBE.type for probe in orchestration.steady_state)
+        capabilities = await self.query(steps, nodes, has_service_probe=has_service_probe)
         needs_every_target = orchestration.mode not in ASSIGNED_MODES
         for step_index, step in enumerate(steps):
             by_node = {
@@ -159,21 +163,27 @@ class CapabilityChecker:
             for index in range(len(steps))
         )
 
-    async def query(self, steps: Sequence[ResolvedStep], nodes: Sequence[str]) -> dict[str, tuple[StepCapability, ...]]:
+    async def query(
+        self, steps: Sequence[ResolvedStep], nodes: Sequence[str], *, has_service_probe: bool = False
+    ) -> dict[str, tuple[StepCapability, ...]]:
         """Return each node's capability for each step, waiting at most `CAPABILITY_TIMEOUT` seconds.
 
         A node that does not answer is reported as incapable if the registry lists it as active and the cluster has a
         quorum and a leader. Otherwise that node is omitted from the result.
         """
         packed_steps = pack(steps)
-        capabilities = {self._peer.name: await self._dry_run_steps(steps)} if self._peer.name in nodes else {}
+        capabilities = {}
+        if self._peer.name in nodes:
+            capabilities[self._peer.name] = await self._dry_run_steps(steps, has_service_probe)
         recipients = {self._peer.request_ids.next(): node for node in nodes if node != self._peer.name}
         self._responses |= {request_id: asyncio.get_running_loop().create_future() for request_id in recipients}
+        requests = [
+            CapabilityRequest(request_id, self._peer.name, node, packed_steps, has_service_probe)
+            for request_id, node in recipients.items()
+        ]
         try:
             async with asyncio.timeout(CAPABILITY_TIMEOUT):
-                await asyncio.gather(
-                    *(self._query_node(request_id, node, packed_steps) for request_id, node in recipients.items())
-                )
+                await asyncio.gather(*map(self._query_node, requests))
         except TimeoutError:
             pass  # The nodes that did not answer are handled below.
         finally:
@@ -188,10 +198,10 @@ class CapabilityChecker:
                 capabilities[node] = (timeout_result,) * len(steps)
         return capabilities
 
-    async def _query_node(self, request_id: str, node: str, steps: bytes) -> None:
+    async def _query_node(self, message: CapabilityRequest) -> None:
         """Send a request as soon as the node is reachable, and wait as long as a response can be expected."""
-        message = CapabilityRequest(request_id, self._peer.name, node, steps)
-        response = self._responses[request_id]
+        node = message.to
+        response = self._responses[message.id]
         was_sent = False
         while not response.done() and self._is_expected_to_respond(node):
             was_sent = was_sent or self._peer.bus.send_or_relay(node, message)
@@ -211,12 +221,16 @@ class CapabilityChecker:
             and raft_status.leader is not None
         )
 
-    async def _dry_run_steps(self, steps: Sequence[ResolvedStep]) -> tuple[StepCapability, ...]:
-        return tuple([await self._dry_run_step(step) for step in steps])
+    async def _dry_run_steps(
+        self, steps: Sequence[ResolvedStep], has_service_probe: bool
+    ) -> tuple[StepCapability, ...]:
+        return tuple([await self._dry_run_step(step, has_service_probe) for step in steps])
 
-    async def _dry_run_step(self, step: ResolvedStep) -> StepCapability:
+    async def _dry_run_step(self, step: ResolvedStep, has_service_probe: bool) -> StepCapability:
         try:
             actions = await self._executor.dry_run(step)
+            if has_service_probe:
+                await self._executor.check_service_probe()
         except RaftchaosError as error:
             problem = shorten_message(str(error).replace("\n", " "), limits.MAX_RESULT_TEXT_LENGTH)
             return StepCapability(
@@ -248,9 +262,9 @@ class CapabilityChecker:
                 steps = unpack(message.steps, list[ResolvedStep])
             except ValueError:  # The request is corrupt or comes from another release.
                 continue
-            self._peer.bus.send_or_relay(
-                message.requester, CapabilityResponse(message.id, message.requester, await self._dry_run_steps(steps))
-            )
+            capabilities = await self._dry_run_steps(steps, message.has_service_probe)
+            response = CapabilityResponse(message.id, message.requester, capabilities)
+            self._peer.bus.send_or_relay(message.requester, response)
 
     def _on_response(self, sender: str, message: CapabilityResponse) -> None:
         if message.to != self._peer.name:

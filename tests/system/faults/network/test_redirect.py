@@ -233,7 +233,7 @@ def test_the_calls_to_a_peer_are_not_redirected(tmp_path: Path) -> None:
 
 
 def test_a_redirect_without_sys_admin_is_refused_in_advance(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(capabilities, "unsupported_reason", lambda needs: "no right" if "sysAdmin" in needs else None)
+    monkeypatch.setattr(capabilities, "check_requirement", {"sysAdmin": "no right"}.get)
     with pytest.raises(Refused, match="cannot redirect"):
         FaultDriver("http_error", {"externalHost": PROVIDER}, tmp_path).resolve()
 

@@ -31,6 +31,7 @@ from raftchaos.peer.agent.capability_check import (
     StepCapability,
 )
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 
 pytestmark = pytest.mark.usefixtures("virtual_clock")
@@ -52,6 +53,10 @@ class FakeExecutor:
                 self.problems_by_step[step.name], hint="add it" if "eth9" in self.problems_by_step[step.name] else None
             )
         return ("fills 1 GiB",) if step.name == "t" else ()
+
+    async def check_service_probe(self):
+        if problem := self.problems_by_step.get("service probe"):
+            raise Refused(problem)
 
 
 class Peers:
@@ -100,6 +105,15 @@ async def test_one_incapable_target_refuses_the_whole_task(at: str) -> None:
         with pytest.raises(Refused, match=r"not every target can run the step 't': b: no interface eth9$") as refused:
             await peers.check(document(), at)
         assert refused.value.hint == "select the nodes that can, as in `targetNodes: {names: [a]}`; otherwise, add it"
+
+
+@pytest.mark.parametrize("at", ["a", "b"])
+async def test_a_target_must_be_able_to_run_a_service_probe_only_if_there_is_one(at):
+    watched = replace(document(), steady_state=(ResolvedProbe("shop", "service", {"service": "shop"}, {}),))
+    async with Peers({"a": {}, "b": {"service probe": "no nft_log"}}) as peers:
+        await peers.check(document(), at)
+        with pytest.raises(Refused, match=r"b: no nft_log$"):
+            await peers.check(watched, at)
 
 
 async def test_other_targets_are_not_suggested_if_none_is_capable() -> None:
