@@ -38,8 +38,9 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     Nodes of the old cluster are dropped (peers join anew, each with an empty data directory), and unfinished tasks end
     as halted. The history and active halts are kept. Do not restart any peer of the old cluster.
 
-    Schedules are kept but suspended, so no fault is injected until `raftchaos schedule resume NAME`. If faults may have
-    been active at the time of the backup, the cluster is created, but they are named and the exit code is 6.
+    Schedules are kept but suspended, so no fault is injected until `raftchaos schedule resume NAME`. A backup holds no
+    values from the environment, so a schedule that needs one has to be saved again. If faults may have been active at
+    the time of the backup, the cluster is created, but they are named and the exit code is 6.
 
     \b
     Example:
@@ -67,11 +68,17 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
         "tasksEnded": list(restoration.ended_tasks),
         "nodesDropped": list(restoration.dropped_nodes),
         "schedulesSuspended": list(restoration.suspended_schedules),
+        "missingSecrets": restoration.missing_secrets,
         "unconfirmedFaults": restoration.unconfirmed_faults,
     }
     schedule_lines = [
         f"suspended the schedule {escape(schedule)}; to let it run again: raftchaos schedule resume {escape(schedule)}"
         for schedule in restoration.suspended_schedules
+        if schedule not in restoration.missing_secrets
+    ]
+    schedule_lines += [
+        escape(f"the schedule {schedule} stays suspended: set {', '.join(names)}, and `raftchaos run FILE --replace`")
+        for schedule, names in restoration.missing_secrets.items()
     ]
     show(
         output,

@@ -154,4 +154,6 @@ def schedule_parts(schedule: ScheduleView) -> list[RenderableType]:
 def _format_next_time(schedule: ScheduleView) -> str:
     if schedule.upcoming_ms:
         return format_local(schedule.upcoming_ms[0])
+    if schedule.missing_secrets:
+        return escape(f"suspended: it lacks {', '.join(schedule.missing_secrets)}")
     return "suspended" if schedule.suspended else "never again"

@@ -67,7 +67,8 @@ spec:
         "`float`, `int`, `length`, `lower`, `max`, `min`, `round`, `string`, `trim`, `upper`. Statements, calls, "
         "`*` and `**` are not available.\n\n"
         "`{fromEnvironment: NAME, default: VALUE}` reads the environment of `raftchaos run`, except "
-        "`RAFTCHAOS_…`. `raftchaos validate` and peers read no environment and use the default. In Kubernetes, "
+        "`RAFTCHAOS_…`. Such a value is [secret](../guides/security.md#secrets-in-experiments), and is shown as "
+        "`$NAME`. `raftchaos validate` and peers read no environment and use the default. In Kubernetes, "
         "expressions can only be in fields that accept text, such as `parameters`.",
         None,
         """\
@@ -436,6 +437,7 @@ apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: announced}
 spec:
+  variables: {token: {fromEnvironment: GRAFANA_TOKEN, default: none}}
   hooks:
     - name: mark it in Grafana
       at: [start, end]
@@ -443,7 +445,7 @@ spec:
       parameters:
         method: POST
         url: http://grafana:3000/api/annotations
-        headers: {Authorization: Bearer ..., Content-Type: application/json}
+        headers: {Authorization: "Bearer {{ token }}", Content-Type: application/json}
         body: {text: slow payments, tags: [chaos]}
     - {name: warm the cache, at: [start], type: command, parameters: {command: [warm-cache, --all]}}
   steps: [{name: slow, scenario: latency, durationSeconds: 60}]

@@ -45,6 +45,8 @@ class RestoredState:
     """The names of the old cluster's nodes."""
     suspended_schedules: tuple[str, ...]
     """The names of the schedules that were active."""
+    missing_secrets: dict[str, list[str]]
+    """The names of the secret values that the backup has left out, for each schedule that needs some."""
     unconfirmed_faults: tuple[UnconfirmedFault, ...]
     """The faults that may have been active at the time of the backup."""
 
@@ -93,6 +95,11 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
         ended_tasks=unfinished_task_ids,
         dropped_nodes=node_names,
         suspended_schedules=schedule_names,
+        missing_secrets={
+            name: schedule.orchestration.missing_secrets
+            for name, schedule in sorted(state.schedules.items())
+            if schedule.orchestration.missing_secrets
+        },
         unconfirmed_faults=unconfirmed_faults(state),
     )
 

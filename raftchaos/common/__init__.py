@@ -5,7 +5,7 @@
 - `schema` declares and validates documents, and `records` encodes what is stored or sent between processes.
 - `system` gives access to the operating system, and `subprocesses` starts and confines child processes.
 - `network` has addresses and HTTP clients, and `http_server` the server behind the HTTP ports.
-- `identity` has certificates, tokens and roles.
+- `identity` has certificates, tokens and roles, and `concealment` hides secret values.
 - `verdict` has the verdicts of experiments and scans.
 - `counters` has histograms and rolling counters.
 - `events`, `runs` and `node_selection` define a cluster's events, a run's ID and status, and the rule for its nodes.

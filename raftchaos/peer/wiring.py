@@ -42,6 +42,7 @@ from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.agent.halts import LocalHalts
 from raftchaos.peer.agent.leader import Leader
 from raftchaos.peer.agent.lease_renewer import LeaseRenewer
+from raftchaos.peer.agent.log_secrets import LogSecrets
 from raftchaos.peer.agent.member_polls import MemberPolls
 from raftchaos.peer.agent.membership import MembershipManager
 from raftchaos.peer.agent.pod_replacements import PodReplacementFinder
@@ -289,6 +290,7 @@ class Peer:
         self.replica.nodes = lambda: self.machine.state.nodes
         self.replica.revoked_directories = lambda: self.machine.state.access.revoked_directories
         self.replica.on_applied(self._on_applied)
+        self.replica.on_applied(LogSecrets(self.machine).refresh)
         self.halts.on_change(data_plane.toxics.wake)
 
     def _describe(self) -> RegisterNode:

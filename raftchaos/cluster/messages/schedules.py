@@ -51,6 +51,8 @@ class ScheduleView(ApiResponse, frozen=True, kw_only=True):
 
     If that caller used an API token, the schedule starts tasks only while the token is valid.
     """
+    missing_secrets: tuple[str, ...] = ()
+    """The secret values that a backup has left out. The schedule stays suspended until it is saved with them again."""
 
 
 class Schedules(ApiResponse, frozen=True, kw_only=True):

@@ -32,6 +32,8 @@ from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.evaluation import Evaluation
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.runs import ANY_NODE, Effect, Run
+from raftchaos.experiments.state.secrets import without_secrets
+from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, AWAY_MS_COUNTER
 
 NOT_REACHED: Final = "notReached"
@@ -64,6 +66,7 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
     """Return the summary of a finished task with all details, regardless of its size."""
     task = progress.task
     orchestration = progress.task.orchestration
+    shown = without_secrets(orchestration)
     nodes = _summarize_nodes(progress)
     return FinishedTask(
         id=task.id,
@@ -78,7 +81,7 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         ended_ms=ended_ms,
         max_nodes=task.max_nodes,
         target_count=len(task.targets),
-        steps=tuple(_summarize_step(progress, index) for index in range(len(orchestration.steps))),
+        steps=tuple(_summarize_step(progress, index, step) for index, step in enumerate(shown.steps)),
         nodes=nodes,
         outcomes=Counter(node.outcome for node in nodes.values()),
         description=clip(orchestration.description, limits.MAX_REASON_LENGTH),
@@ -88,15 +91,14 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         recovery_started_ms=task.recovering_since_ms,
         evaluation=evaluation,
         approved_by=task.approved_by,
-        url=clip(first_url(orchestration), _MAX_URL_BYTES),
+        url=clip(first_url(shown), _MAX_URL_BYTES),
         namespace=orchestration.namespace,
         confined_to=confining_namespaces(orchestration),
         redirected_since_ms=min((run.granted_ms for run in progress.redirects if run.granted_ms), default=None),
     )
 
 
-def _summarize_step(progress: Progress, index: int) -> FinishedStep:
-    step = progress.task.orchestration.steps[index]
+def _summarize_step(progress: Progress, index: int, step: ResolvedStep) -> FinishedStep:
     runs = [run for run in progress.counted_runs if run.id.step == index]
     fault_indexes = range(len(step.faults))
     parameters = tuple(_truncate_parameters(fault.parameters) for fault in step.faults)

@@ -17,6 +17,7 @@ from raftchaos.cluster.state_machine.commands import Command
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.records.record import to_plain
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
 
 ACCEPTED: Final = "ok"
 """The outcome code of a command that succeeded."""
@@ -60,21 +61,25 @@ def build_audit_line(entry: CommittedEntry, command: Command, caller: Caller, re
 def summarize_command(command: Command) -> dict[str, Any]:
     """Return the fields of a command for its audit record: truncated, JSON-safe, and named as in the API."""
     if isinstance(command, commands.SubmitTask):
-        # The experiment (`orchestration`) may be long, and readers of the audit trail do not need the parameters of its
-        # faults. Record only a summary.
-        experiment = command.orchestration
-        summary = {
-            "name": experiment.name,
-            "mode": experiment.mode,
-            "steps": len(experiment.steps),
-            "sha256": experiment.digest,
-        }
-        return {"id": _truncate(command.id), "orchestration": summary}
+        return {"id": _truncate(command.id), "orchestration": _summarize_experiment(command.orchestration)}
+    if isinstance(command, commands.SaveSchedule):
+        summary = _summarize_experiment(command.schedule.orchestration)
+        return {"schedule": _truncate({**to_plain(command.schedule), "orchestration": summary})}
     if isinstance(command, commands.SaveObjectives):
         # One more level shows the names of the secrets that each query uses.
         return {name: _truncate(value, _MAX_DEPTH + 1) for name, value in to_plain(command).items()}
     omitted_fields = _OMITTED_FIELDS.get(type(command), ())
     return {name: _truncate(value) for name, value in to_plain(command).items() if name not in omitted_fields}
+
+
+def _summarize_experiment(experiment: ResolvedOrchestration) -> dict[str, Any]:
+    """Return what identifies an experiment. The whole of it may be long, and may contain secrets."""
+    return {
+        "name": experiment.name,
+        "mode": experiment.mode,
+        "steps": len(experiment.steps),
+        "sha256": experiment.digest,
+    }
 
 
 def _truncate(value: Any, depth: int = _MAX_DEPTH) -> Any:

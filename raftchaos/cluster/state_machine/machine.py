@@ -97,19 +97,19 @@ class ReplicatedState:
             return _repeated_result(command, cached_result)
         return self._execute(entry, command, caller)
 
-    def snapshot(self) -> bytes:
-        """Return the whole state in its canonical encoding.
+    def snapshot(self, state: ClusterState | None = None) -> bytes:
+        """Return the whole state in its canonical encoding, or another `state` in its place.
 
         Raises:
             HostEnvironmentError: If the log contains a command from a newer release, which the snapshot would omit.
         """
         if self.incompatibility_reason:
             raise HostEnvironmentError(self.incompatibility_reason)
-        return self._pack_snapshot()
+        return self._pack_snapshot(self.state if state is None else state)
 
-    def _pack_snapshot(self) -> bytes:
+    def _pack_snapshot(self, state: ClusterState) -> bytes:
         return snapshot.pack(
-            snapshot.Snapshot(self.applied_index, self.state, self._requests, self.last_audited_index, self.wall_ms)
+            snapshot.Snapshot(self.applied_index, state, self._requests, self.last_audited_index, self.wall_ms)
         )
 
     def restore(self, data: bytes) -> None:
@@ -135,7 +135,7 @@ class ReplicatedState:
             hashed_index, digest = self._cached_hash
             if hashed_index == self.applied_index:
                 return digest
-        digest = hashlib.sha256(self._pack_snapshot()).hexdigest()
+        digest = hashlib.sha256(self._pack_snapshot(self.state)).hexdigest()
         self._cached_hash = (self.applied_index, digest)
         return digest
 

@@ -51,6 +51,7 @@ from raftchaos.experiments.results.report import (
     TrafficPhase,
 )
 from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.secrets import concealer_of_task, task_without_secrets
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.probes.catalog import prometheus, traffic
 from raftchaos.probes.results.probe_failure_text import describe_failure
@@ -307,18 +308,16 @@ def build_record(
     `listen_addresses` holds the `HOST:PORT` of each of the node's proxies, by name.
     """
     task = task_with_runs.task
-    task = replace(task, orchestration=redact_experiment(task.orchestration))
-    redacted_task_with_runs = replace(task_with_runs, task=task)
     spans = SpanGrid.for_task(task, ended_ms, max_seconds)
     task_samples = [sample for sample in samples if sample.task == task.id]
-    first_fault_ms = min((run.active_ms for run in redacted_task_with_runs.runs if run.active_ms), default=ended_ms)
+    first_fault_ms = min((run.active_ms for run in task_with_runs.runs if run.active_ms), default=ended_ms)
     experiment = task.orchestration
     samples_by_probe = {
         probe.name: [sample.sample for sample in task_samples if sample.source == ProbeSource(index)]
         for index, probe in enumerate(experiment.steady_state)
     }
     faults = FaultPeriod.of(task_with_runs.runs)
-    return TaskRecord(
+    observations = TaskRecord(
         node,
         version,
         traffic=_record_traffic(spans, timeline_traffic(experiment, samples_by_probe, seconds)),
@@ -326,9 +325,12 @@ def build_record(
             _record_probe(spans, probe, samples_by_probe[probe.name], first_fault_ms)
             for probe in experiment.steady_state
         ),
-        task_with_runs=redacted_task_with_runs,
+        task_with_runs=None,
         clients=record_clients(experiment, faults, samples_by_probe, seconds, listen_addresses or {}),
     )
+    redacted_task = replace(task_without_secrets(task), orchestration=redact_experiment(experiment))
+    concealed = concealer_of_task(task, (node, version)).conceal(observations)
+    return replace(concealed, task_with_runs=replace(task_with_runs, task=redacted_task))
 
 
 def _record_traffic(spans: SpanGrid, seconds: Iterable[TrafficSecond]) -> tuple[RecordedTraffic, ...]:

@@ -22,7 +22,7 @@ import sys
 import threading
 import time
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from types import TracebackType
 from typing import Any, Final
@@ -48,6 +48,7 @@ _SUMMARY_INTERVAL_SECONDS: Final = 60.0
 _CONTROL_CHARACTER_ESCAPES: Final = {code: repr(chr(code))[1:-1] for code in (*range(32), *range(127, 160))}
 _TASK: ContextVar[str] = ContextVar("TASK", default="")
 _RUN: ContextVar[str] = ContextVar("RUN", default="")
+_conceal: Callable[[str], str] = str
 
 
 @contextlib.contextmanager
@@ -60,6 +61,12 @@ def log_context(*, task: str = "", run: str = "") -> Iterator[None]:
     finally:
         _TASK.reset(task_token)
         _RUN.reset(run_token)
+
+
+def conceal_with(conceal: Callable[[str], str]) -> None:
+    """Pass all further lines of this process through a function that removes secrets."""
+    global _conceal
+    _conceal = conceal
 
 
 def set_up(level: str, log_format: str, node: str) -> None:
@@ -148,7 +155,7 @@ class NonBlockingStderrHandler(logging.Handler):
             self.handleError(record)
 
     def _try_write(self, record: logging.LogRecord) -> bool:
-        data = f"{self.format(record)}\n".encode("utf-8", "backslashreplace")
+        data = f"{_conceal(self.format(record))}\n".encode("utf-8", "backslashreplace")
         if self._file_queue is not None:
             with contextlib.suppress(queue.Full):
                 self._file_queue.put_nowait(data)

@@ -119,8 +119,8 @@ def _describe_problem(problem: SearchProblem, moved: MovedMetrics) -> str:
             return "searching Prometheus needs the role operator"
         case SearchProblem.CREDENTIALS_NOT_STORED:
             return (
-                "the probe's headers and credentials are not kept after the experiment. "
-                "Refer to a secret instead, with a header whose value is `{valueFrom: NAME}`"
+                "the probe's headers, credentials and values from the environment are not kept after the experiment. "
+                "Set the address with --set, and use a header whose value is `{valueFrom: NAME}`"
             )
         case SearchProblem.NO_QUERY_API:
             return f"the server at {moved.server} does not answer PromQL queries{detail}"

@@ -1,10 +1,12 @@
 """Copies of an experiment and its parts with all secrets redacted, for API responses and reports.
 
-`raftchaos.common.schema.secrets` defines how a field is declared secret.
+`raftchaos.common.schema.secrets` defines how a field is declared secret, and `raftchaos.experiments.state.secrets`
+removes the secret values from all other fields.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -13,10 +15,12 @@ from msgspec.structs import replace
 from raftchaos.common.records.record import from_plain, to_plain
 from raftchaos.common.schema.secrets import HIDDEN, redact_secrets
 from raftchaos.experiments.results.tasks import FaultView
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.state.resolved import ResolvedHook, ResolvedOrchestration
+from raftchaos.experiments.state.secrets import without_secrets
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.catalog import probe_type
+from raftchaos.probes.spec.http_requests import split_origin
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedProbe
 
@@ -38,6 +42,7 @@ def _redact_fault_parameters(type_: str, parameters: Mapping[str, Any]) -> dict[
 
 def redact_experiment(experiment: ResolvedOrchestration) -> ResolvedOrchestration:
     """Return a copy of an experiment in which every secret and the value of every variable is redacted."""
+    experiment = without_secrets(experiment)
     probes = map(_redact_probe, experiment.steady_state)
     hooks = tuple(replace(hook, action=_redact_probe(hook.action)) for hook in experiment.hooks)
     loads = (replace(load, parameters=redact_load(load.parameters)) for load in experiment.load)
@@ -46,6 +51,25 @@ def redact_experiment(experiment: ResolvedOrchestration) -> ResolvedOrchestratio
     return replace(
         experiment, steps=steps, steady_state=tuple(probes), load=tuple(loads), hooks=hooks, variables=variables
     )
+
+
+def hide_hook_paths(experiment: ResolvedOrchestration) -> ResolvedOrchestration:
+    """Return an experiment whose hooks show only the origin of their URLs. The path of a webhook is its credential."""
+    return replace(experiment, hooks=tuple(map(_hide_paths, experiment.hooks)))
+
+
+def _hide_paths(hook: ResolvedHook) -> ResolvedHook:
+    parameters = dict(hook.action.parameters)
+    url = parameters.get("url", "")
+    if re.match("https?://", url, re.IGNORECASE):
+        origin, path = split_origin(url)
+        parameters["url"] = url if path in ("", "/") else f"{origin}/{HIDDEN}"
+    elif "/" in url:  # The origin is the placeholder of a secret.
+        parameters["url"] = f"{url.partition('/')[0]}/{HIDDEN}"
+    for field in ("login", "sequence"):
+        if field in parameters:
+            parameters[field] = [{**request, "path": f"/{HIDDEN}"} for request in parameters[field]]
+    return replace(hook, action=replace(hook.action, parameters=parameters))
 
 
 def redact_load(parameters: LoadParameters) -> LoadParameters:

@@ -3,6 +3,9 @@
 The user who runs an experiment file can override its variables. Environment variables are read only on that user's
 machine. The peer that receives the document substitutes all expressions before it validates anything else,
 so the cluster's replicated log contains no unsubstituted `{{ ... }}` expressions.
+
+A value from the environment is secret. The client sends it as `{fromEnvironment: NAME, value: VALUE}`, so that the peer
+knows what to hide, and by which name to call it.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from raftchaos.common import limits
+from raftchaos.common.concealment import Concealer
 from raftchaos.common.schema.errors import ExpressionError, Origin, Path, Problems
 from raftchaos.common.schema.violations import (
     InvalidExpression,
@@ -24,6 +28,7 @@ from raftchaos.common.schema.violations import (
     SizeLimitExceeded,
     Violation,
 )
+from raftchaos.experiments.state.secrets import placeholder
 
 MAX_EXPRESSIONS: Final = 100
 """The maximum number of distinct expressions in one document. Each takes about a millisecond to compile."""
@@ -32,6 +37,7 @@ FROM_ENVIRONMENT_KEY: Final = "fromEnvironment"
 
 An example is `{fromEnvironment: REGION, default: eu-1}`. Such a mapping is called an *environment reference*.
 """
+_SECRET_VALUE_KEY: Final = "value"
 VARIABLE_RULE: Final = "letters, digits and _, not starting with a digit, and not a reserved word"
 
 MAX_EXPRESSION_CHARS_SHOWN: Final = 60
@@ -61,7 +67,7 @@ def validate_has_value(value: Any) -> Violation | None:
     """Check that a variable has a value, rather than null or an unresolved environment reference."""
     if value is None:
         return MissingField("a value, here or with --set NAME=VALUE")
-    if not isinstance(value, Mapping) or FROM_ENVIRONMENT_KEY not in value:
+    if not isinstance(value, Mapping) or FROM_ENVIRONMENT_KEY not in value or _is_secret(value):
         return None
     if not _is_environment_reference(value):
         return InvalidValue("{fromEnvironment: NAME, default: VALUE}")
@@ -107,8 +113,27 @@ def _coerce_override(override: Any, file_value: Any) -> Any:
 def _resolve_from_environment(value: Any, environment: Mapping[str, str]) -> Any:
     if not _is_environment_reference(value):
         return value
-    fallback = value.get("default", value)  # Without a default, the reference stays, and validation reports it.
-    return environment.get(value[FROM_ENVIRONMENT_KEY], fallback)
+    name = value[FROM_ENVIRONMENT_KEY]
+    if name in environment:
+        return {FROM_ENVIRONMENT_KEY: name, _SECRET_VALUE_KEY: environment[name]}
+    return value.get("default", value)  # Without a default, the reference stays, and validation reports it.
+
+
+def _is_secret(value: Any) -> bool:
+    """Return whether a variable's value is `{fromEnvironment: NAME, value: VALUE}`."""
+    if not isinstance(value, Mapping) or value.keys() != {FROM_ENVIRONMENT_KEY, _SECRET_VALUE_KEY}:
+        return False
+    return all(isinstance(text, str) for text in value.values())
+
+
+def variable_values(variables: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the value that each variable has in expressions."""
+    return {name: value[_SECRET_VALUE_KEY] if _is_secret(value) else value for name, value in variables.items()}
+
+
+def environment_values(variables: Mapping[str, Any]) -> dict[str, str]:
+    """Return the values that have come from the user's environment, by the names that they have there."""
+    return {value[FROM_ENVIRONMENT_KEY]: value[_SECRET_VALUE_KEY] for value in variables.values() if _is_secret(value)}
 
 
 def _is_environment_reference(value: Any) -> bool:
@@ -133,8 +158,9 @@ def render_document(
     spec = data.get("spec")
     if not isinstance(spec, Mapping):
         return dict(data), origin
-    variables = spec.get("variables")
-    renderer = _Renderer(origin, problems, variables if isinstance(variables, Mapping) else {})
+    variables = spec["variables"] if isinstance(spec.get("variables"), Mapping) else {}
+    concealer = Concealer({value: placeholder(name) for name, value in environment_values(variables).items()})
+    renderer = _Renderer(origin, problems, variable_values(variables), concealer)
     path = (*prefix, "spec")
     rendered_spec = {
         key: value if key == "variables" else renderer.render(value, (*path, key)) for key, value in spec.items()
@@ -143,12 +169,25 @@ def render_document(
     return {**data, "spec": rendered_spec}, new_origin
 
 
+def _is_label(path: Path) -> bool:
+    """Return whether a field only describes or names a part of the experiment, or refers to such a name."""
+    match path:
+        case (*_, "spec", "description") | (*_, "spec", "steps" | "steadyState" | "hooks" | "load", int(), "name"):
+            return True
+        case (*_, "else", "name") | (*_, "assertions", int(), "probe") | (*_, "parameters", "load"):
+            return True
+        case _:
+            return False
+
+
 class _Renderer(Struct):
     """A renderer for the expressions of one document. It limits their number and the total size of their values."""
 
     origin: Origin
     problems: Problems
     variables: Mapping[str, Any]
+    concealer: Concealer
+    """Hides the secret values in labels, which nothing needs to know."""
     unreadable_paths: set[Path] = field(default_factory=set)
     _results: dict[str, Any] = field(default_factory=dict)
     """The value or error of each expression that has been evaluated."""
@@ -190,6 +229,8 @@ class _Renderer(Struct):
                 self.problems.add(self.origin, path, actual, error.violation, word=error.misspelled_word)
                 self.unreadable_paths.add(path)
                 return text
+            if _is_label(path):
+                value = self.concealer.conceal(value)
             if not (prefix or suffix) and len(segments) == 1:
                 return value
             parts += [value if isinstance(value, str) else json.dumps(value, ensure_ascii=False), suffix]

@@ -7,6 +7,7 @@ milliseconds since the Unix epoch.
 
 - `resolved` defines the resolved experiment. Start reading here.
 - `tasks` and `runs` record the progress of an experiment, and `redirects` that of its redirects.
+- `secrets` makes the public form of an experiment, without its secret values.
 - `statuses` has the statuses, verdicts and exit codes of tasks.
 - `evaluation` records what the probes have shown about the service, and `dependency_calls` which of its dependencies
   their requests use.

@@ -183,7 +183,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
             steps = tuple(replace(step, impersonation=self.impersonation) for step in steps)
         if self.consents:
             steps = tuple(step.with_consents(self.consents) for step in steps)
-        if any(step.has_packet_fault for step in steps):
+        # An address with a placeholder cannot be parsed, and no node will receive such a step.
+        if any(step.has_packet_fault for step in steps) and not self.missing_secrets:
             traffic = find_verdict_traffic(self.steady_state, self.load)
             steps = tuple(step.with_verdict_traffic(traffic) if step.has_packet_fault else step for step in steps)
         if self.environment:
@@ -202,6 +203,16 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     def has_step_of(self, run: RunId) -> bool:
         """Return whether the experiment has the step or the redirect that a run's ID names."""
         return 0 <= run.step < len(self.redirects if run.is_redirect else self.steps)
+
+    @property
+    def secret_values(self) -> list[str]:
+        """The values that must not be shown; see `raftchaos.experiments.state.secrets`."""
+        return [value for value in self.secrets.values() if value is not None]
+
+    @property
+    def missing_secrets(self) -> list[str]:
+        """The sorted names of the secrets that have been removed."""
+        return sorted(name for name, value in self.secrets.items() if value is None)
 
     @property
     def targets_pods(self) -> bool:

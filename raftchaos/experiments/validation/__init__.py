@@ -14,6 +14,7 @@ structural error has no model. `loader` is the public entry point, and raises th
 - `faults` resolves the faults of scenarios and steps, and defines `ValidationContext`.
 - `probes` resolves probes and hooks, and checks assertions.
 - `steps` handles conditions, nested experiments and pod targets.
+- `secrets` finds the secret values, and refuses those that could not be kept.
 - `default_pods` supplies the default target in a Kubernetes resource.
 - `unsupported_formats` recognizes the documents of other chaos tools.
 """

@@ -44,7 +44,7 @@ from raftchaos.common.schema.violations import (
 from raftchaos.experiments.spec.documents import API_VERSION, DOCUMENT_KINDS, ChaosOrchestration, DocumentModel
 from raftchaos.experiments.spec.ramp import StepVariant
 from raftchaos.experiments.spec.steps import UnconditionalStep, iter_spec_entries
-from raftchaos.experiments.spec.variables import render_document
+from raftchaos.experiments.spec.variables import environment_values, render_document, variable_values
 from raftchaos.experiments.state.resolved import OnNoTargets, ResolvedOrchestration, seed_of_name
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.experiments.validation.cell import resolve_cell
@@ -70,6 +70,7 @@ from raftchaos.experiments.validation.probes import (
     resolve_hook,
     resolve_probe,
 )
+from raftchaos.experiments.validation.secrets import find_header_credentials, reject_secret_arguments, with_secrets
 from raftchaos.experiments.validation.steps import (
     NestedExperiment,
     NestedExperiments,
@@ -108,6 +109,11 @@ class Document(Struct, frozen=True):
     """The path of the document within the API request that contains it. Empty for a document in a file."""
     source_data: Mapping[str, Any]
     """The raw data with its expressions intact. This is the form that a client sends to a peer."""
+
+    @property
+    def environment_values(self) -> dict[str, str]:
+        """The values that the document's variables have got from the user's environment, by their names there."""
+        return environment_values(_mapping_at(_mapping_at(self.data, "spec"), "variables"))
 
 
 def check_structure(data: object, origin: Origin, problems: Problems, prefix: Path = ()) -> Document | None:
@@ -166,6 +172,8 @@ def resolve_documents(documents: Sequence[Document], problems: Problems) -> list
     nested: dict[str, NestedExperiment] = {}
     resolved: dict[int, ResolvedOrchestration | None] = {}
     top_level = top_level_experiments(documents)
+    # The steps of a nested experiment bring their secrets along.
+    secrets = {name: value for document in documents for name, value in document.environment_values.items()}
     # Resolve in dependency order: an experiment comes after those that it uses as steps.
     while pending_documents:
         pending_names = {document.name for document in pending_documents}
@@ -186,6 +194,8 @@ def resolve_documents(documents: Sequence[Document], problems: Problems) -> list
         for document in ready_documents:
             is_top_level = any(document is candidate for candidate in top_level)
             experiment = _resolve_experiment(document, scenarios, nested, problems, is_top_level=is_top_level)
+            if experiment is not None:
+                experiment = _resolve_secrets(document, experiment, secrets, problems, is_top_level=is_top_level)
             resolved[id(document)] = experiment
             nested[document.name] = as_nested_experiment(_mapping_at(document.data, "spec"), experiment)
         pending_documents = [document for document in pending_documents if id(document) not in resolved]
@@ -322,6 +332,24 @@ def _resolve_experiment(
     if cell := resolve_cell(annotations_context, document.model.metadata.annotations):
         resolved = replace(resolved, cell=cell)
     return None if len(problems.recorded) > initial_problem_count else resolved
+
+
+def _resolve_secrets(
+    document: Document,
+    experiment: ResolvedOrchestration,
+    from_environment: Mapping[str, str],
+    problems: Problems,
+    *,
+    is_top_level: bool,
+) -> ResolvedOrchestration:
+    """Return the experiment with its secrets, and report those that it cannot keep."""
+    spec = _mapping_at(document.data, "spec")
+    context = ValidationContext(document.origin, (*document.prefix, "spec"), problems)
+    reject_secret_arguments(context, spec, document.environment_values)
+    if not is_top_level:  # A nested experiment sends no requests.
+        return experiment
+    from_headers = find_header_credentials(context, spec, _mapping_at(document.source_data, "spec"))
+    return with_secrets(experiment, from_environment, from_headers)
 
 
 def _uniquely_named_entries(
@@ -517,7 +545,7 @@ def _build_experiment(
         description=spec.description,
         namespace=model.metadata.namespace or "",
         environment=spec.environment or "",
-        variables=variables_in_conditions(steps, spec.variables),
+        variables=variables_in_conditions(steps, variable_values(spec.variables)),
         on_no_targets=OnNoTargets(spec.target_nodes.on_no_targets),
         steady_state=tuple(steady_state),
         recovery_timeout_seconds=spec.recovery_timeout_seconds,

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.common import limits
+from raftchaos.common.concealment import Concealer
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.errors import (
     ROOT_PATH_TEXT,
@@ -251,7 +252,10 @@ def parse_submission(document: object, source: str, scenarios: Sequence[object] 
         documents.append(
             _parse_document(scenario, origin, problems, ("scenarios", index), "ChaosScenario", "ChaosOrchestration")
         )
-    resolved = resolve_documents([document for document in documents if document is not None], problems)
+    known_documents = [document for document in documents if document is not None]
+    resolved = resolve_documents(known_documents, problems)
+    secrets = [value for document in known_documents for value in document.environment_values.values()]
+    problems.recorded[:] = Concealer.masking(secrets).conceal(problems.recorded)
     problems.raise_if_any()
     return resolved[0]
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.replicated_log import ProposalResult, ReplicatedLog
+from raftchaos.cluster.secrets import conceal_command
 from raftchaos.cluster.state_machine.commands import Command, encode
 from raftchaos.cluster.state_machine.dedup import RequestIdGenerator
 from raftchaos.cluster.state_machine.machine import ReplicatedState
@@ -68,7 +69,8 @@ class PeerContext:
 
         Raises `NoQuorum`, `Busy` or `OutcomeUnknown`.
         """
-        return await self.log.propose(request_id or self.request_ids.next(), encode(command, CALLER.get()))
+        encoded = encode(conceal_command(self.state, command), CALLER.get())
+        return await self.log.propose(request_id or self.request_ids.next(), encoded)
 
     async def write(self, command: Command, request_id: str = "") -> ProposalResult:
         """Propose a command like `propose`. If the state machine rejects the command, raise the corresponding error."""

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
+from raftchaos.cluster.secrets import conceal_command
 from raftchaos.cluster.state_machine.commands import Command, encode
 from raftchaos.common import limits
 from raftchaos.common.errors import Busy, NoQuorum, OutcomeUnknown
@@ -137,7 +138,7 @@ class RunReporter:
             The cluster's result, or None if there was no answer.
         """
         proposal = self._proposals[(run, command.kind)]
-        encoded = encode(command)
+        encoded = encode(conceal_command(self._peer.state, command))
         request_id = proposal.unanswered_request_ids.get(encoded) or self._peer.request_ids.next()
         try:
             outcome = await self._peer.log.propose(request_id, encoded)

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from raftchaos.cluster.planning.planner import ErrorHandler
+from raftchaos.cluster.secrets import conceal_command
 from raftchaos.cluster.state_machine.commands import Command, encode
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.system.threads import ComputeThread
@@ -96,7 +97,8 @@ class TermPlanner:
             self._log_error("the samples", error)
             # It is unknown which samples the evaluator has missed, and any of them could have shown a failure.
             self._evaluator = SteadyStateEvaluator(self._new_analyses.append, frozenset(state.tasks))
-        commands = [encode(command) for command in self._plan(state, now_ms, self._evaluator, self._log_error)]
+        due_commands = self._plan(state, now_ms, self._evaluator, self._log_error)
+        commands = [encode(conceal_command(state, command)) for command in due_commands]
         analyses = self._new_analyses.copy()
         self._new_analyses.clear()
         return commands, analyses

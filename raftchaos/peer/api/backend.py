@@ -18,6 +18,7 @@ from raftchaos.cluster.leases.interface import Lease
 from raftchaos.cluster.messages.cluster import StateDifference
 from raftchaos.cluster.planning.admission import admit
 from raftchaos.cluster.replicated_log import ProposalResult
+from raftchaos.cluster.secrets import state_without_secrets
 from raftchaos.cluster.state_machine.apply.tasks import existing_task_result
 from raftchaos.cluster.state_machine.backup import Backup
 from raftchaos.cluster.state_machine.backup import encode as encode_backup
@@ -209,7 +210,7 @@ class PeerBackend:
         return await self.replica.read_barrier(timeout=limits.WRITE_TIMEOUT)
 
     def backup(self) -> bytes:
-        """Return an encoded backup of the applied state."""
+        """Return an encoded backup of the applied state, without the secret values of experiments."""
         machine = self.peer.machine
         wall_ms = int(self.peer.clock.wall() * 1000)
         backup = Backup(
@@ -218,7 +219,7 @@ class PeerBackend:
             release=VERSION,
             index=machine.applied_index,
             wall_ms=wall_ms,
-            state=machine.snapshot(),
+            state=machine.snapshot(state_without_secrets(machine.state)),
         )
         return encode_backup(backup)
 

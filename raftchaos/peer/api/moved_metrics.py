@@ -22,6 +22,7 @@ from raftchaos.common.schema.secrets import HIDDEN
 from raftchaos.experiments.report.moved_text import with_wording
 from raftchaos.experiments.results.tasks import TaskView
 from raftchaos.experiments.state.probe_assignment import assigned_nodes
+from raftchaos.experiments.state.secrets import placeholder
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.peer.api.context import Context, compute_view
 from raftchaos.peer.api.fault_periods import fault_period, other_fault_periods
@@ -42,6 +43,8 @@ class _Source(NamedTuple):
     nodes: Sequence[str]
     """The live nodes that may send the query. Others may lack its secrets, or reach another server at its address."""
     may_be_alertmanager: bool = False
+    missing_secrets: Sequence[str] = ()
+    """The names of the secrets that the record of the task does not keep."""
 
     @property
     def address(self) -> str:
@@ -49,8 +52,11 @@ class _Source(NamedTuple):
 
     @property
     def is_redacted(self) -> bool:
-        """Whether it had literal credentials, which the record of a task does not keep."""
+        """Whether it had literal credentials or secret values, which the record of a task does not keep."""
         parameters = self.parameters
+        access = f"{parameters.url} {parameters.proxy_url} {parameters.ca_file}"
+        if any(placeholder(name) in access for name in self.missing_secrets):
+            return True
         has_hidden_header = HIDDEN in (parameters.headers or {}).values()
         return has_hidden_header or HIDDEN in parameters.url or HIDDEN in (parameters.proxy_url or "")
 
@@ -127,7 +133,12 @@ def _probe_sources(task: Task, probe_type: str, state: ClusterState) -> Iterator
             fields = {name: value for name, value in probe.parameters.items() if name in _SERVER_FIELDS}
             parameters = msgspec.convert({"query": "up", **fields}, PrometheusParameters)
             nodes = assigned_nodes(probe.source_nodes, task, state.nodes, probe.preferred_nodes)
-            yield _Source(parameters, nodes, may_be_alertmanager=probe_type == alert.PROBE.type)
+            yield _Source(
+                parameters,
+                nodes,
+                may_be_alertmanager=probe_type == alert.PROBE.type,
+                missing_secrets=task.orchestration.missing_secrets,
+            )
 
 
 def _selectors(sources: Sequence[_Source], address: str) -> list[str]:

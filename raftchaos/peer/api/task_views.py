@@ -51,6 +51,7 @@ from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
 from raftchaos.experiments.state.evaluation import Evaluation, ResponseTimePercentiles, StoredProbeSummary
 from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.secrets import without_secrets
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.proxy.results.coverage import Coverage
 
@@ -168,7 +169,7 @@ def _unfinished_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
             runs=tuple(_run_view(run) for run in sorted(runs_by_step.get(index, []), key=lambda run: run.id)),
             when="" if step.when is None else str(step.when),
         )
-        for index, step in enumerate(task.orchestration.steps)
+        for index, step in enumerate(without_secrets(task.orchestration).steps)
     ]
     return TaskView(
         **asdict(_unfinished_row(task, runs, now_ms)),
@@ -342,7 +343,7 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         deadline_ms=task.deadline_ms,
         step_count=len(task.orchestration.steps),
         current_step=current_step(task, runs),
-        url=first_url(task.orchestration),
+        url=first_url(without_secrets(task.orchestration)),
         redirect_phase=None if task.redirect is None else task.redirect.phase,
         progress=round(completed_fraction(task, runs, now_ms), 4),
         failed_steps=tuple(task.orchestration.steps[step].name for step in sorted(failed_step_indexes)),

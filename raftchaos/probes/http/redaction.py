@@ -2,41 +2,32 @@
 
 from __future__ import annotations
 
-import html
-import json
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, TypeVar
-from urllib.parse import quote, quote_plus
 
 from msgspec.structs import asdict, replace
 from multidict import CIMultiDict
 
+from raftchaos.common import concealment
+from raftchaos.common.concealment import MASK, MIN_SECRET_LENGTH
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.results.probe_failures import ELLIPSIS, BodyPartlySearched, ProbeFailure, RedirectChanged
 
 FailureT = TypeVar("FailureT", bound=ProbeFailure)
 
-_REDACTED: Final = "***"
-_MIN_CONFIDENTIAL_LENGTH: Final = 4
-"""Shorter text, such as the ID 7, protects nothing, and occurs by chance in almost every excerpt."""
 _QUOTING_FIELDS: Final = ("actual", "body")
 """The names of the fields in which failures quote a response."""
 
 
 def _spellings(values: Iterable[str]) -> list[str]:
     """Return the forms in which a response or an excerpt may repeat the values, with the longest first."""
-    spellings: set[str] = set()
-    for value in values:
-        # A service may repeat a credential without its scheme, such as "Bearer".
-        for text in (value, value.partition(" ")[2]):
-            spellings |= {text, quote(text), quote(text, safe=""), quote_plus(text), html.escape(text)}
-            spellings |= {json.dumps(text)[1:-1], " ".join(text.split())}
-    return sorted(spellings - {""}, key=len, reverse=True)
+    spellings = {spelling for value in values for spelling in concealment.spellings(value)}
+    return sorted(spellings, key=len, reverse=True)
 
 
 def _redact(text: str, spellings: Sequence[str]) -> str:
     for spelling in spellings:
-        text = text.replace(spelling, _REDACTED)
+        text = text.replace(spelling, MASK)
     return text
 
 
@@ -54,9 +45,9 @@ def redact_location(response: HttpResponse, values: Iterable[str]) -> HttpRespon
     location = response.headers.get("Location")
     if location is None:
         return response
-    spellings = set(_spellings(value for value in values if len(value) >= _MIN_CONFIDENTIAL_LENGTH))
+    spellings = set(_spellings(value for value in values if len(value) >= MIN_SECRET_LENGTH))
     path, separator, query = location.partition("?")
-    segments = (_REDACTED if segment in spellings else segment for segment in path.split("/"))
+    segments = (MASK if segment in spellings else segment for segment in path.split("/"))
     headers = response.headers.copy()
     headers["Location"] = "/".join(segments) + separator + query
     return response._replace(headers=headers)
@@ -71,7 +62,7 @@ def redact_failure(failure: FailureT, values: Iterable[str]) -> FailureT:
     excerpts = {name: value for name, value in asdict(failure).items() if name in _QUOTING_FIELDS}
     if not any(isinstance(excerpt, str | tuple) for excerpt in excerpts.values()):
         return failure
-    spellings = _spellings(value for value in values if len(value) >= _MIN_CONFIDENTIAL_LENGTH)
+    spellings = _spellings(value for value in values if len(value) >= MIN_SECRET_LENGTH)
     changes: dict[str, Any] = {}
     for name, excerpt in excerpts.items():
         if isinstance(excerpt, str):
@@ -84,7 +75,7 @@ def redact_failure(failure: FailureT, values: Iterable[str]) -> FailureT:
 def _redact_excerpt(excerpt: str, spellings: Sequence[str]) -> str:
     redacted = _redact(excerpt, spellings)
     text = redacted.removesuffix(ELLIPSIS)
-    for start in range(len(text) - _MIN_CONFIDENTIAL_LENGTH + 1):
+    for start in range(len(text) - MIN_SECRET_LENGTH + 1):
         if any(spelling.startswith(text[start:]) for spelling in spellings):
-            return text[:start] + _REDACTED
+            return text[:start] + MASK
     return redacted

@@ -42,7 +42,6 @@ from raftchaos.probes.http.service_client import (
     ServiceClient,
 )
 from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.results.probe_failure_text import describe_failure
 from raftchaos.probes.results.probe_failures import (
     LoginFailed,
     MeasurementTimeout,
@@ -249,7 +248,8 @@ class HttpSession:
 
     def _note_login_failure(self, failure: ProbeFailure) -> None:
         if self._login is not None and failure != self._login_failure:
-            log.info("the previous session stays in use: %s", describe_failure(failure))
+            # The details may quote a secret of the experiment, and this process cannot tell.
+            log.info("the previous session stays in use: %s", failure.code)
         self._login_failure = failure
 
     async def _send_login_request(self, request: HttpRequest, _declaration: SequenceRequest) -> HttpResponse:

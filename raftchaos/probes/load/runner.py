@@ -19,7 +19,6 @@ from raftchaos.common.system.clock import SystemClock
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.load.generator import LoadGenerator, RequestResult
 from raftchaos.probes.probers.base import ProbeAccess
-from raftchaos.probes.results.probe_failure_text import describe_failure
 from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.write_audit import WriteAuditRequest
 from raftchaos.probes.runtime.ipc import LoadAssignment, LoadReport, LoadResult, MainProcessChannel
@@ -104,7 +103,7 @@ class _RunningLoad:
         self._latencies = LogHistogram()
         for reason in self._generator.unsent_counts.keys() - self._logged_reasons:
             self._logged_reasons.add(reason)
-            log.warning("requests of the load %s were not sent: %s", self.load.name, describe_failure(reason))
+            log.warning("requests of the load %s were not sent: %s", self.load.name, reason.code)
         return result
 
 

@@ -124,7 +124,7 @@ def test_an_objective_makes_a_prometheus_known_and_a_literal_header_is_not_kept(
         assert moved_metrics(peer, alert_task) is None
 
         server.wait_for_scrapes(4)
-        probe = prometheus_probe(server.url, headers={"Authorization": "Bearer literal"})
+        probe = prometheus_probe(server.url, headers={"X-Scope-OrgID": "literal"})
         task = cluster.submit(orchestration("parallel", [outage("down", 8)], steadyState=[probe]))
         cluster.wait_task(task, 120)
         assert moved_metrics(peer, task)["problem"] == "credentialsNotStored"

@@ -22,7 +22,7 @@ from raftchaos.common import limits
 from raftchaos.common.events import EventType
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.callers import Caller
-from raftchaos.common.text import clip, shorten_message
+from raftchaos.common.text import clip, join_names, shorten_message
 from raftchaos.experiments.reasons.execution import ReplacedBySchedule
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.state import run_reasons, targeting
@@ -72,6 +72,12 @@ def suspend_schedule(transaction: Transaction, command: commands.SuspendSchedule
     schedule = transaction.schedules.get(command.name)
     if schedule is None:
         return _schedule_not_found(command.name)
+    if not command.suspended and (missing := schedule.orchestration.missing_secrets):
+        return results.refuse(
+            results.REFUSED,
+            f"the schedule {schedule.name} lacks the value of {join_names(missing)}, because backups hold no secrets",
+            hint="run its file again with --replace, and with that value in the environment",
+        )
     new_owner = None if command.suspended else transaction.context.caller
     updated = replace(schedule, suspended=command.suspended)
     transaction.schedules.put(schedule.name, _rescheduled(transaction, updated, command.next_ms, owner=new_owner))

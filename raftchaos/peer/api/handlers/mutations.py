@@ -13,6 +13,7 @@ import asyncio
 import base64
 import contextlib
 import secrets
+from collections.abc import Iterator
 from typing import Final
 
 from aiohttp import web
@@ -44,7 +45,8 @@ from raftchaos.cluster.state_machine.task_summary import decode_summary, fingerp
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.cluster.task_records.task_history import TaskRecord
 from raftchaos.common import limits
-from raftchaos.common.errors import Conflict, Forbidden, Refused, Unauthenticated, UsageError
+from raftchaos.common.concealment import Concealer
+from raftchaos.common.errors import Conflict, Forbidden, RaftchaosError, Refused, Unauthenticated, UsageError
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.identity.callers import CALLER, Caller, caller_key
 from raftchaos.common.identity.roles import Role
@@ -53,6 +55,7 @@ from raftchaos.common.identity.tokens import verify_join_proof
 from raftchaos.common.records.formats import PEER_PROTOCOL
 from raftchaos.common.records.record import unpack
 from raftchaos.common.schema.api_body import EmptyBody
+from raftchaos.common.text import join_names
 from raftchaos.experiments.results.tasks import (
     CancelBody,
     PreviewBody,
@@ -63,6 +66,7 @@ from raftchaos.experiments.results.tasks import (
 )
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.schedules import Schedule
+from raftchaos.experiments.state.secrets import concealer_of
 from raftchaos.faults.spec.resolved import MAX_SEED
 from raftchaos.peer.api.context import Context, await_write, compute_view, json_response
 from raftchaos.peer.api.handlers.queries import node_not_found
@@ -97,13 +101,30 @@ async def submit_and_respond(context: Context, task: str, orchestration: Resolve
     """Submit an experiment under the given task id, and return the task (201 if it is new, otherwise 200)."""
     state = context.services.state
     already_exists = task in state.tasks or task in state.finished_tasks
-    if not already_exists:
-        orchestration = await look_up_objectives(context, orchestration)
-        orchestration = await context.services.resolve_pods(orchestration)
-        await _refuse_unreachable_limits(context, orchestration)
-    await context.services.check_targets(task, orchestration)
-    await await_write(context, context.services.submit(task, orchestration))
+    if missing := orchestration.missing_secrets:
+        raise Refused(
+            f"the experiment {orchestration.name} lacks the value of {join_names(missing)}, because backups hold no "
+            "secrets",
+            hint="run its file again with --replace, and with that value in the environment",
+        )
+    with _concealing_errors(concealer_of(orchestration, ())):
+        if not already_exists:
+            orchestration = await look_up_objectives(context, orchestration)
+            orchestration = await context.services.resolve_pods(orchestration)
+            await _refuse_unreachable_limits(context, orchestration)
+        await context.services.check_targets(task, orchestration)
+        await await_write(context, context.services.submit(task, orchestration))
     return await task_response(context, task, status=200 if already_exists else 201)
+
+
+@contextlib.contextmanager
+def _concealing_errors(concealer: Concealer) -> Iterator[None]:
+    """Remove an experiment's secrets from the errors of a block, which may quote its parameters."""
+    try:
+        yield
+    except RaftchaosError as error:
+        error.message, error.hint, error.details = concealer.conceal((error.message, error.hint, error.details))
+        raise
 
 
 async def _refuse_unreachable_limits(context: Context, orchestration: ResolvedOrchestration) -> None:
@@ -127,6 +148,13 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
     caller is an operator.
     """
     orchestration, _ = await resolve_submission(context, await parse_body(request, PreviewBody))
+    concealer = concealer_of(orchestration, context.services.state.nodes)
+    with _concealing_errors(concealer):
+        view = await _dry_run(context, orchestration)
+    return json_response(replace(concealer.conceal(view), **context.envelope_after_write))
+
+
+async def _dry_run(context: Context, orchestration: ResolvedOrchestration) -> PreviewResponse:
     caller = CALLER.get()
     lookup_error = None
     # A node's checks of an experiment might run as root, so a read-only viewer must not be able to trigger them.
@@ -158,7 +186,7 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
             view = replace(view, steps=tuple(steps) or view.steps, checked_by_nodes=True, metric_probes=metric_probes)
         except Refused as error:
             view = replace(view, accepted=False, refusals=(*view.refusals, _refusal(error)))
-    return json_response(replace(view, **context.envelope_after_write))
+    return view
 
 
 def _refusal(error: Refused) -> RefusalView:

@@ -39,7 +39,8 @@ from raftchaos.cluster.task_records.task_history import (
 from raftchaos.common.errors import RaftchaosError, Refused
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.http_server.fair_queue import WORKER_THREAD_BUDGET
-from raftchaos.common.identity.callers import caller_queue_class
+from raftchaos.common.identity.callers import CALLER, caller_queue_class
+from raftchaos.common.identity.roles import Role
 from raftchaos.common.records.record import MAX_INT64, pack, unpack
 from raftchaos.common.schema.api_body import MissingNode
 from raftchaos.experiments.evaluation.task_monitor import SAMPLE_DELIVERY_SECONDS
@@ -47,6 +48,7 @@ from raftchaos.experiments.report import render_reports
 from raftchaos.experiments.report.diagnosis import diagnose
 from raftchaos.experiments.report.diagnosis_text import describe_diagnosis
 from raftchaos.experiments.results.explanations import explain_verdict
+from raftchaos.experiments.results.redaction import hide_hook_paths
 from raftchaos.experiments.results.report import ReportedNode, TaskReport
 from raftchaos.experiments.results.tasks import TaskView
 from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
@@ -210,6 +212,12 @@ async def task_record(context: Context, request: web.Request) -> web.StreamRespo
         record = await records.read(task_id) if task_id in read.state.finished_tasks else None
     if record is not None and request.query.get("includeTask") != "true":
         record = replace(record, task_with_runs=None)
+    caller = CALLER.get()
+    # Only peers need the paths, in order to run the experiment again.
+    if record is not None and record.task_with_runs is not None and not (caller and caller.allows(Role.ADMIN)):
+        task = record.task_with_runs.task
+        task = replace(task, orchestration=hide_hook_paths(task.orchestration))
+        record = replace(record, task_with_runs=replace(record.task_with_runs, task=task))
     body = b"" if record is None else await WORKER_THREAD_BUDGET.run_in_thread(caller_queue_class(), pack, record)
     return web.Response(body=body, content_type="application/octet-stream")
 
@@ -278,7 +286,7 @@ def _assemble_report(
     missing_reasons: Mapping[str, str],
 ) -> TaskReport:
     """Build a report from the records of all nodes."""
-    experiment = None if task_with_runs is None else task_with_runs.task.orchestration
+    experiment = None if task_with_runs is None else hide_hook_paths(task_with_runs.task.orchestration)
     clients = merge_clients(experiment, [record.clients for record in records]) if experiment else ()
     traffic = merge_traffic(spans, records, task.started_ms, faults_end_ms, live=task.status not in FINAL_TASK_STATUSES)
     evidence = TaskReport(

@@ -175,6 +175,7 @@ def _schedule_view(schedule: Schedule, state: ClusterState) -> ScheduleView:
         firings=firings,
         digest=schedule.digest,
         saved_by=schedule.saved_by,
+        missing_secrets=tuple(schedule.orchestration.missing_secrets),
     )
 
 

@@ -62,10 +62,11 @@ def test_expressions_stand_for_values_of_their_type() -> None:
 
 def test_a_peer_resolves_a_submission_to_the_same_experiment() -> None:
     """This holds even if the value of a variable looks like an expression."""
-    text = HEAD.replace("zone: eu-1", "zone: {fromEnvironment: ZONE}") + '  description: "{{ zone }}"\n'
+    text = HEAD.replace("zone: eu-1", "zone: {fromEnvironment: ZONE}")
+    text += '  hooks: [{name: a, at: [end], type: http, parameters: {url: "http://a", body: "{{ zone }}"}}]\n'
     documents = load_files([("test.yaml", text)], VariableOverrides({"proxy": "cart"}, {"ZONE": "{{ proxy }}"}))
     (local,) = resolve(documents)
-    assert local.description == "{{ proxy }}"
+    assert local.hooks[0].action.parameters["body"] == "{{ proxy }}"
     assert parse_submission(documents[0].source_data, "request") == local
 
 

@@ -11,7 +11,7 @@ from raftchaos.peer.api.routes import ROUTES
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 
 SECRET = "s3cret"
-HEADERS = {"Authorization": f"Bearer {SECRET}"}
+HEADERS = {"Authorization": "Bearer {{ token }}", "X-Tenant": SECRET}
 URL = f"http://bob:{SECRET}@shop:80/cart?key={SECRET}"
 STORE = f"http://bob:{SECRET}@db/{{record}}"
 SPEC: dict[str, Any] = {

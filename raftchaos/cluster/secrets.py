@@ -1,0 +1,47 @@
+"""Keeps the secret values of experiments out of the rest of the replicated state, and out of backups.
+
+`raftchaos.experiments.state.secrets` states the invariant. Summaries, events, notifications and cells are all derived
+from commands, so they cannot quote a secret that `conceal_command` has removed.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.common.runs import RunId
+from raftchaos.experiments.state.secrets import concealer_of_task, task_without_secrets, without_secrets
+
+
+def conceal_command(state: ClusterState, command: commands.Command) -> commands.Command:
+    """Return a command without its task's secrets, if it reports what a node or the leader has observed."""
+    match command:
+        case commands.RunActive(run=subject) | commands.RunFinished(run=subject) | commands.SkipRun(run=subject):
+            task = state.tasks.get(RunId.parse(subject).task)
+        case (
+            commands.WindDownTask(id=subject)
+            | commands.RecordStepEvaluation(id=subject)
+            | commands.EndRedirects(id=subject)
+            | commands.RecordSwitch(id=subject)
+            | commands.WatchRecovery(id=subject)
+            | commands.CallHooks(id=subject)
+            | commands.HookCalled(id=subject)
+            | commands.FinishTask(id=subject)
+        ):
+            task = state.tasks.get(subject)
+        case _:
+            return command
+    if task is None or not task.orchestration.secrets:
+        return command
+    return concealer_of_task(task, (subject, *state.nodes)).conceal(command)
+
+
+def state_without_secrets(state: ClusterState) -> ClusterState:
+    """Return the state as a backup stores it."""
+    schedules = {
+        name: replace(schedule, orchestration=without_secrets(schedule.orchestration))
+        for name, schedule in state.schedules.items()
+    }
+    tasks = {task_id: task_without_secrets(task) for task_id, task in state.tasks.items()}
+    return replace(state, schedules=schedules, tasks=tasks)

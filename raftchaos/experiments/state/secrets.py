@@ -1,0 +1,94 @@
+"""The public form of an experiment and of its task, without the secret values that were inserted into it.
+
+The invariant: a secret value is only in the `orchestration` of a schedule or of an unfinished task, because the nodes
+need it there. Whatever is shown or saved is made from `without_secrets`, or has passed `concealer_of`.
+
+A value that selects something, such as a proxy or a node, stays visible in that place: the cluster lists these names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from raftchaos.common.concealment import Concealer
+from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.spec.resolved import ResolvedStep
+from raftchaos.probes.spec.resolved import ResolvedProbe
+
+_SELECTING_PARAMETERS: Final = ("proxy", "service", "dependency", "externalHost", "namespace", "load")
+
+
+def placeholder(name: str) -> str:
+    """Return the text that stands for the secret with this name."""
+    return f"${name}"
+
+
+def without_secrets(experiment: ResolvedOrchestration) -> ResolvedOrchestration:
+    """Return an experiment with a placeholder wherever a secret value occurs. It can be shown, but not run."""
+    placeholders = {value: placeholder(name) for name, value in experiment.secrets.items() if value is not None}
+    if not placeholders:
+        return experiment
+    concealer = Concealer(placeholders)
+    return replace(
+        experiment,
+        steps=tuple(_conceal_step(concealer, step) for step in experiment.steps),
+        steady_state=tuple(_conceal_probe(concealer, probe) for probe in experiment.steady_state),
+        hooks=tuple(replace(hook, action=_conceal_probe(concealer, hook.action)) for hook in experiment.hooks),
+        load=tuple(replace(load, parameters=concealer.conceal(load.parameters)) for load in experiment.load),
+        variables=concealer.conceal(experiment.variables),
+        secrets=dict.fromkeys(experiment.secrets),
+    )
+
+
+def _conceal_step(concealer: Concealer, step: ResolvedStep) -> ResolvedStep:
+    faults = (replace(fault, parameters=_conceal_parameters(concealer, fault.parameters)) for fault in step.faults)
+    return replace(step, faults=tuple(faults), when=concealer.conceal(step.when))
+
+
+def _conceal_probe(concealer: Concealer, probe: ResolvedProbe) -> ResolvedProbe:
+    parameters = _conceal_parameters(concealer, probe.parameters)
+    return replace(probe, parameters=parameters, expect=concealer.conceal(probe.expect))
+
+
+def _conceal_parameters(concealer: Concealer, parameters: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        name: value if name in _SELECTING_PARAMETERS else concealer.conceal(value) for name, value in parameters.items()
+    }
+
+
+def concealer_of(experiment: ResolvedOrchestration, names: Iterable[str]) -> Concealer:
+    """Return the concealer for whatever may quote an experiment: errors, responses of services, and their results.
+
+    Args:
+        names: The identifiers to keep, besides those of the experiment's own parts. Examples are the names of nodes.
+    """
+    values = experiment.secret_values
+    if not values:
+        return Concealer({})
+    kept_names = {*names, *RunStatus, *TaskStatus, experiment.name, experiment.namespace, experiment.environment}
+    kept_names.update(load.name for load in experiment.load)
+    for probe in (*experiment.steady_state, *(hook.action for hook in experiment.hooks)):
+        kept_names.update((probe.name, probe.type))
+    for step in experiment.steps:
+        kept_names.update((step.name, *step.services, *map(str, step.pods), *(pod.namespace for pod in step.pods)))
+        for fault in step.faults:
+            kept_names.update((fault.type, *fault.common.proxies))
+    return Concealer.masking(values, kept_names)
+
+
+def concealer_of_task(task: Task, names: Iterable[str]) -> Concealer:
+    """Return `concealer_of` for the experiment of a task."""
+    return concealer_of(task.orchestration, (*names, task.id, *task.targets, *task.services))
+
+
+def task_without_secrets(task: Task) -> Task:
+    """Return a task in the form in which it may be saved."""
+    # Unlike other observations, the baselines are not concealed in the state, because responses are compared with them.
+    baselines = concealer_of_task(task, ()).conceal(task.response_baselines)
+    return replace(task, orchestration=without_secrets(task.orchestration), response_baselines=baselines)

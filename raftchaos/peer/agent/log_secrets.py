@@ -1,0 +1,36 @@
+"""Hides the secret values of tasks and schedules in this peer's log."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common.concealment import Concealer
+from raftchaos.common.system import logs
+
+_MAX_FORMER_VALUES: Final = 100
+"""The number of values that stay hidden after their task has ended, since a late line may still quote them."""
+
+
+class LogSecrets:
+    """Follows the replicated state, and tells the log which values to hide."""
+
+    def __init__(self, machine: ReplicatedState) -> None:
+        self._machine = machine
+        self._last_inputs: tuple[object, object] = None, None
+        self._values: list[str] = []
+
+    def refresh(self) -> None:
+        """Hide the values of new tasks and schedules too. Call this whenever the state has changed."""
+        state = self._machine.state
+        if self._last_inputs[0] is state.tasks and self._last_inputs[1] is state.schedules:
+            return
+        self._last_inputs = state.tasks, state.schedules
+        experiments = [task.orchestration for task in state.tasks.values()]
+        experiments += [schedule.orchestration for schedule in state.schedules.values()]
+        current_values = {value for experiment in experiments for value in experiment.secret_values}
+        if current_values.issubset(self._values):
+            return
+        former_values = [value for value in self._values if value not in current_values]
+        self._values = [*former_values[-_MAX_FORMER_VALUES:], *current_values]
+        logs.conceal_with(Concealer.masking(self._values).conceal)
