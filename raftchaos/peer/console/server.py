@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Final
-from weakref import WeakSet
+from weakref import WeakKeyDictionary, WeakSet
 
 from aiohttp import web
 
@@ -48,8 +48,8 @@ class ConsoleServer:
         self._client = client
         self._sessions = Sessions(asyncio.get_running_loop().time)
         self._verified_connections: WeakSet[asyncio.Transport] = WeakSet()
-        # The tasks that relay event streams. They never end by themselves, so shutdown must cancel them.
-        self._streams: WeakSet[asyncio.Task[web.StreamResponse]] = WeakSet()
+        # The tasks that relay event streams, each with the secret of its session. They never end by themselves.
+        self._streams: WeakKeyDictionary[asyncio.Task[web.StreamResponse], str] = WeakKeyDictionary()
         self._listener = HttpServer(problem_middleware)
         self.address = ""
         """The `HOST:PORT` at which the server listens."""
@@ -69,6 +69,7 @@ class ConsoleServer:
             ("GET", "/", self._index),
             ("GET", "/console/{file}", self._file),
             ("POST", f"{_API_PREFIX}/session", self._sign_in),
+            ("DELETE", f"{_API_PREFIX}/session", self._sign_out),
             ("GET", f"{_API_PREFIX}/events", self._events),
             ("POST", f"{_API_PREFIX}/halt", self._halt),
             ("*", "/{path:.*}", self._relay),
@@ -121,6 +122,15 @@ class ConsoleServer:
             raise Unauthenticated("this link has expired or was used", hint=_NEW_LINK_HINT)
         return json_response(ConsoleLogin(secret), headers={"Cache-Control": "no-store"})
 
+    async def _sign_out(self, request: web.Request) -> web.StreamResponse:
+        """End the request's session and its event streams. This needs no peer, and may be repeated."""
+        await self._check_origin_and_user(request)
+        self._sessions.end(_secret_of(request))
+        for stream, stream_secret in list(self._streams.items()):
+            if not self._sessions.is_valid(stream_secret):
+                stream.cancel()
+        return json_response({})
+
     # ---- Routes that need a session
 
     async def _relay(self, request: web.Request) -> web.StreamResponse:
@@ -142,7 +152,7 @@ class ConsoleServer:
         await self._check_origin_and_user(request)
         self._check_session(request)
         stream = asyncio.create_task(self._stream(request))
-        self._streams.add(stream)
+        self._streams[stream] = _secret_of(request)
         return await stream
 
     async def _stream(self, request: web.Request) -> web.StreamResponse:
@@ -176,8 +186,12 @@ class ConsoleServer:
         self._listener.mark_authenticated(request, "")
 
     def _check_session(self, request: web.Request) -> None:
-        if not self._sessions.is_valid(request.headers.get("Authorization", "").removeprefix("Bearer ")):
+        if not self._sessions.is_valid(_secret_of(request)):
             raise Unauthenticated("this browser has not signed in through a console link", hint=_NEW_LINK_HINT)
+
+
+def _secret_of(request: web.Request) -> str:
+    return request.headers.get("Authorization", "").removeprefix("Bearer ")
 
 
 def _encode_message(message: ServerSentEvent) -> bytes:

@@ -57,6 +57,11 @@ class Sessions:
         self._secrets.append(secrets.token_urlsafe())
         return self._secrets[-1]
 
+    def end(self, secret: str) -> None:
+        """End the session with this secret, if there is one."""
+        if (known_secret := _find_secret(secret, self._secrets)) is not None:
+            self._secrets.remove(known_secret)
+
     def is_valid(self, secret: str) -> bool:
         """Return whether the secret belongs to a session."""
         return _find_secret(secret, self._secrets) is not None

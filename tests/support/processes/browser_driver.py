@@ -119,6 +119,13 @@ class Browser:
         for event_type in ("keyDown", "keyUp"):
             await self.call("Input.dispatchKeyEvent", type=event_type, text=text, **event)
 
+    async def type(self, text: str) -> None:
+        """Type a line key by key, and let the page react to each key, as it does for a user."""
+        for character in text:
+            await self.call("Input.dispatchKeyEvent", type="keyDown", key=character, text=character)
+            await self.call("Input.dispatchKeyEvent", type="keyUp", key=character)
+            await self.value("new Promise((resolve) => setTimeout(resolve, 10))")
+
     async def write(self, text: str) -> None:
         """Insert text at the cursor."""
         await self.call("Input.insertText", text=text)

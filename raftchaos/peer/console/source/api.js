@@ -1,4 +1,5 @@
 // The client for the API of the peer that serves this page.
+import { useRef } from "preact/hooks";
 import { authHeaders } from "./session.js";
 
 /** A failed API request, with the API's own message and hint. `status` is 0 if no peer responded. */
@@ -28,6 +29,7 @@ export const onSignedOut = (listener) => (signedOutListener = listener);
 export async function request(path, { method = "GET", body, asText = false } = {}) {
   const headers = authHeaders();
   if (body !== undefined) headers["Content-Type"] = "application/json";
+  const lostHint = method === "GET" ? RETRY_HINT : "The action may or may not have succeeded: check, or try again.";
   let response, data;
   try {
     const signal = AbortSignal.timeout(SHORT_TIMEOUT_PATHS.includes(path) ? SHORT_TIMEOUT_MS : TIMEOUT_MS);
@@ -36,14 +38,12 @@ export async function request(path, { method = "GET", body, asText = false } = {
   } catch (error) {
     if (response && !response.ok) throw new ApiError(response.status);
     const detail = error.name === "TimeoutError" ? "the peer did not respond in time" : "no peer responds";
-    throw new ApiError(0, {
-      detail,
-      hint: method === "GET" ? RETRY_HINT : "The action may or may not have succeeded: check, or try again.",
-    });
+    throw new ApiError(0, { detail, hint: lostHint });
   }
   // `raftchaos console` responds with this code when it cannot reach any peer.
-  if (data?.code === "unreachable") throw new ApiError(0, { detail: "no peer responds", hint: RETRY_HINT });
-  if (SIGNED_OUT_STATUSES.includes(response.status) && path !== "/session")
+  if (data?.code === "unreachable") throw new ApiError(0, { detail: "no peer responds", hint: lostHint });
+  const isCurrentSession = headers.Authorization === authHeaders().Authorization;
+  if (SIGNED_OUT_STATUSES.includes(response.status) && path !== "/session" && isCurrentSession)
     signedOutListener(new ApiError(401, SESSION_ENDED));
   if (!response.ok) throw new ApiError(response.status, data);
   return data;
@@ -74,6 +74,30 @@ export const encodePath = (literals, ...values) =>
 /** Return a random ID to use as an idempotency key, so that retrying a request does not repeat its effect. */
 export const newId = (prefix) =>
   `${prefix}-${crypto.getRandomValues(new Uint32Array(1))[0].toString(16).padStart(8, "0")}`;
+
+// The maximum length of a task's ID leaves this much for the name in it.
+const MAX_ID_PREFIX_LENGTH = 60;
+
+/**
+ * Return a function `(path, name, body)` that posts a request which creates something, with an ID made from `name`.
+ * Until the cluster has answered, repeating the request reuses the ID, so that it takes effect only once.
+ */
+export function usePostOnce() {
+  const unansweredIds = useRef(new Map()).current;
+  return async (path, name, body = {}) => {
+    const key = JSON.stringify([path, body]);
+    if (!unansweredIds.has(key)) unansweredIds.set(key, newId(name.slice(0, MAX_ID_PREFIX_LENGTH)));
+    try {
+      const response = await post(path, { ...body, id: unansweredIds.get(key) });
+      unansweredIds.delete(key);
+      return response;
+    } catch (problem) {
+      // The cluster would refuse this ID again. Other failures say nothing about an earlier attempt.
+      if (problem.status === 409) unansweredIds.delete(key);
+      throw problem;
+    }
+  };
+}
 
 const COMMAND_LINE_HINT =
   "Where a peer runs, `raftchaos halt` does the same; `raftchaos fault revert --all` reverts the faults of one machine.";

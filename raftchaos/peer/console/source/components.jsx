@@ -131,12 +131,15 @@ const UNAVAILABLE_REASONS = ["No peer responds", "It needs a majority of the pee
  * A button that runs the asynchronous function `perform`, and shows a dialog if that fails.
  *
  * - `confirmation` makes it ask first. Its fields are `title`, `confirmLabel`, and optionally `text` and `cancelLabel`.
+ * - `replacement` is a question of the same form. It is asked if the action conflicts with something that exists, and
+ *   `perform` is then called again with `{mayReplace: true}`.
  * - `needs` is the connectivity that the action requires: MAJORITY, PEER, or 0 for none.
  * - `busyLabel` replaces the label while the action runs.
  */
 export function ActionButton({
   perform,
   confirmation,
+  replacement,
   needs = MAJORITY,
   busyLabel,
   disabled,
@@ -153,16 +156,18 @@ export function ActionButton({
     [],
   );
   const [problem, setProblem] = useState(null);
-  const [isConfirming, setConfirming] = useState(false);
-  const run = async () => {
-    setConfirming(false);
+  // This is the question that the user has yet to answer.
+  const [question, setQuestion] = useState(null);
+  const run = async (mayReplace) => {
+    setQuestion(null);
     setBusy(true);
     setProblem(null);
     try {
-      await perform();
+      await perform({ mayReplace });
       invalidateAll();
     } catch (error) {
-      setProblem(error);
+      if (replacement && !mayReplace && error.code === "conflict") setQuestion({ ...replacement, mayReplace: true });
+      else setProblem(error);
     }
     setBusy(false);
   };
@@ -177,18 +182,24 @@ export function ActionButton({
         title={unavailableReason ?? attributes.title}
         // With the attribute `disabled`, the button would lose the focus.
         aria-disabled={isDisabled}
-        onClick={isDisabled ? undefined : confirmation ? () => setConfirming(true) : run}
+        onClick={
+          isDisabled
+            ? undefined
+            : confirmation
+              ? () => setQuestion({ ...confirmation, mayReplace: false })
+              : () => run(false)
+        }
       >
         {(busy && busyLabel) || children}
       </button>
-      {isConfirming && (
+      {question && (
         <Dialog
-          title={confirmation.title}
-          cancelLabel={confirmation.cancelLabel ?? "Cancel"}
-          confirmLabel={confirmation.confirmLabel}
-          onAnswer={(confirmed) => (confirmed ? run() : setConfirming(false))}
+          title={question.title}
+          cancelLabel={question.cancelLabel ?? "Cancel"}
+          confirmLabel={question.confirmLabel}
+          onAnswer={(confirmed) => (confirmed ? run(question.mayReplace) : setQuestion(null))}
         >
-          {confirmation.text && <p>{confirmation.text}</p>}
+          {question.text && <p>{question.text}</p>}
         </Dialog>
       )}
       {problem && (

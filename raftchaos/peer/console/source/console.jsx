@@ -15,7 +15,14 @@ import { Proxies } from "./proxies.jsx";
 import { describeSettled, LeftBehindBanner, UnconfirmedReverts, useReverts } from "./reverts.jsx";
 import { Schedules } from "./schedules.jsx";
 import { Services } from "./services.jsx";
-import { Session, clearCredential, requestCredentialFromTabs, saveCredential, useHasRole } from "./session.js";
+import {
+  Session,
+  clearCredential,
+  hasConsoleSession,
+  requestCredentialFromTabs,
+  saveCredential,
+  useHasRole,
+} from "./session.js";
 import { SignIn } from "./signin.jsx";
 import { Task } from "./task.jsx";
 import { Tasks } from "./tasks.jsx";
@@ -92,7 +99,8 @@ function Console() {
     requestCredentialFromTabs(() => loadSession().then(setSession, showSignIn));
   }, []);
   if (!session) return problem && <SignIn onSignedIn={setSession} problem={problem} />;
-  const signOut = () => {
+  const signOut = async () => {
+    if (hasConsoleSession()) await request("/session", { method: "DELETE" });
     clearCredential();
     showSignIn(new ApiError(401, { detail: "you have signed out", code: "left" }));
   };

@@ -1,11 +1,11 @@
 // Stores the experiment that the user is writing. The draft survives a reload and lasts until the tab is closed.
+import { newId } from "./api.js";
 
 const STORAGE_KEY = "raftchaos-draft";
 
-/** An experiment that has no steps yet. */
-export const EMPTY_DRAFT = `apiVersion: raftchaos.io/v1
+const draftNamed = (name) => `apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
-metadata: {name: first}
+metadata: {name: ${name}}
 spec:
   description: What do we want to know?
   targetNodes: {percent: 100}
@@ -16,5 +16,9 @@ spec:
   steps: []
 `;
 
-export const loadDraft = () => sessionStorage.getItem(STORAGE_KEY) ?? EMPTY_DRAFT;
+/** Return an experiment that has no steps yet. Its name is new, since a schedule is known by its name. */
+export const newDraft = () => draftNamed(newId("draft"));
+export const isEmptyDraft = (text) => text === draftNamed(text.match(/draft-[0-9a-f]+/)?.[0]);
+
+export const loadDraft = () => sessionStorage.getItem(STORAGE_KEY) ?? newDraft();
 export const saveDraft = (text) => sessionStorage.setItem(STORAGE_KEY, text);

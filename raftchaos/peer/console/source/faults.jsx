@@ -1,7 +1,7 @@
 // The fault catalog, and the page of one fault with a form that adds it to the draft experiment.
 import { useEffect, useState } from "preact/hooks";
 import { loadDraft, saveDraft } from "./draft.js";
-import { Fields } from "./form.jsx";
+import { Fields, NumberInput } from "./form.jsx";
 import { useQuery } from "./live.js";
 import { Card, Loading, PageTitle, ProblemAlert } from "./components.jsx";
 import { capitalize } from "./format.js";
@@ -82,7 +82,7 @@ export function Fault({ name }) {
           <strong>Not on {data.node}:</strong> {fault.unsupportedReason}
         </p>
       )}
-      <StepForm fault={fault} />
+      <StepForm key={fault.type} fault={fault} />
     </>
   );
 }
@@ -121,14 +121,12 @@ function StepForm({ fault }) {
       <Card title="Parameters">
         <div class="field number">
           <label for="seconds">durationSeconds</label>
-          <input
+          <NumberInput
             id="seconds"
-            type="number"
-            min="0.1"
-            step="any"
+            limits={{ minimum: 0.1 }}
             required
             value={seconds}
-            onInput={(event) => setSeconds(Number(event.target.value))}
+            onChange={setSeconds}
             aria-describedby="seconds-about"
           />
           <span class="about" id="seconds-about">

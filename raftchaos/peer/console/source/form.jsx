@@ -107,22 +107,12 @@ function Field({ id, name, field, defs, suggestions, required, value, onChange }
             ))}
         </select>
       ) : field.kind === "number" ? (
-        <input
-          {...inputProps}
-          type="number"
-          step={field.type === "integer" ? 1 : "any"}
-          min={field.minimum}
-          max={field.maximum}
-          placeholder={field.default}
-          value={value ?? ""}
-          onInput={inputHandler(Number)}
-        />
+        <NumberInput {...inputProps} limits={field} placeholder={field.default} value={value} onChange={onChange} />
       ) : (
         <>
           <TextInput
             {...inputProps}
             list={suggestions[name] && `${id}-names`}
-            maxLength={field.maxLength}
             placeholder={
               field.default ??
               (field.kind === "list" ? "one, or several with commas" : field.kind === "yaml" ? "as YAML" : undefined)
@@ -145,7 +135,7 @@ function Field({ id, name, field, defs, suggestions, required, value, onChange }
 }
 
 /**
- * An input that keeps its own text, because an unfinished one such as "web, " would not survive parsing and formatting.
+ * An input that keeps its own text, because an unfinished one such as "web, " or "0.0" would not survive parsing and formatting.
  */
 function TextInput({ value, onInput, ...attributes }) {
   const [text, setText] = useState(value);
@@ -154,6 +144,31 @@ function TextInput({ value, onInput, ...attributes }) {
     onInput(event);
   };
   return <input {...attributes} type="text" value={text} onInput={handleInput} />;
+}
+
+/**
+ * An input for a number within `limits`, which has keywords of a JSON schema. Unless its text is such a number, the
+ * value is undefined and the form cannot be submitted.
+ *
+ * It is a text input, because one of the type "number" ignores some keys, and so turns 0,5 into 5.
+ */
+export function NumberInput({ limits, value, onChange, ...attributes }) {
+  const handleInput = ({ target }) => {
+    const text = target.value.trim();
+    const problem = text && numberProblem(text, limits);
+    target.setCustomValidity(problem);
+    onChange(text && !problem ? Number(text) : undefined);
+  };
+  return <TextInput {...attributes} inputMode="decimal" value={String(value ?? "")} onInput={handleInput} />;
+}
+
+/** Return what is wrong with the text of a number, or "". */
+function numberProblem(text, { type, minimum, maximum }) {
+  const number = /^[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?$/i.test(text) ? Number(text) : NaN;
+  if (!Number.isFinite(number)) return "Enter a number, such as 1500 or 0.5.";
+  if (type === "integer" && !Number.isSafeInteger(number)) return "Enter a whole number.";
+  if (number < minimum) return `Enter at least ${minimum}.`;
+  return number > maximum ? `Enter at most ${maximum}.` : "";
 }
 
 const valueToText = (value) => value?.yaml ?? (Array.isArray(value) ? value.join(", ") : value) ?? "";
@@ -165,6 +180,6 @@ function parseList(text) {
     .split(",")
     .map((item) => item.trim())
     .filter(Boolean)
-    .map((item) => (/^\d{1,9}$/.test(item) ? Number(item) : item));
+    .map((item) => (/^(0|[1-9]\d{0,8})$/.test(item) ? Number(item) : item));
   return items.length > 1 ? items : items[0];
 }

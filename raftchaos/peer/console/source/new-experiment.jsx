@@ -1,7 +1,7 @@
 // The page for a new experiment: a YAML editor, beside its validation problems and a preview of what it would affect.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { encodePath, newId, post } from "./api.js";
-import { EMPTY_DRAFT, loadDraft, saveDraft } from "./draft.js";
+import { encodePath, post, usePostOnce } from "./api.js";
+import { isEmptyDraft, loadDraft, newDraft, saveDraft } from "./draft.js";
 import { PEER, useQuery } from "./live.js";
 import { ActionButton, Card, PageTitle, ProblemAlert, StateBadge } from "./components.jsx";
 import { reachableNames, requestFromNodes } from "./peers.js";
@@ -19,11 +19,10 @@ export function NewExperiment() {
   // This holds the latest result of `validate`.
   const [validation, setValidation] = useState(null);
   const editorRef = useRef(null);
-  // The ID of the last submission of this text. A retry reuses it, so that the experiment cannot start twice.
-  const taskIdRef = useRef("");
+  // The button disappears while no peer responds, so it cannot remember an unanswered submission itself.
+  const postOnce = usePostOnce();
   useEffect(() => {
     saveDraft(text);
-    taskIdRef.current = "";
     let cancelled = false;
     const runValidation = async () => {
       const result = document.hidden ? null : await validate(text);
@@ -52,14 +51,14 @@ export function NewExperiment() {
         <Editor
           text={text}
           onChange={setText}
-          problems={text === EMPTY_DRAFT ? NO_PROBLEMS : problems}
+          problems={isEmptyDraft(text) ? NO_PROBLEMS : problems}
           editorRef={editorRef}
         />
         <div class="beside">
           <p class="hidden" role="status">
-            {text === EMPTY_DRAFT ? "" : screenReaderSummary(validation ?? {})}
+            {isEmptyDraft(text) ? "" : screenReaderSummary(validation ?? {})}
           </p>
-          {text === EMPTY_DRAFT ? (
+          {isEmptyDraft(text) ? (
             <GettingStarted onReplaceText={replaceText} />
           ) : (
             problems.length > 0 && (
@@ -70,9 +69,9 @@ export function NewExperiment() {
           {validation?.extraDocumentCount > 0 && (
             <p class="notice">Only the first experiment of this text is run here.</p>
           )}
-          {validation?.preview && <Preview preview={validation.preview} />}
+          {validation?.preview && <Preview preview={validation.preview} spec={validation.body.document.spec} />}
           {validation?.preview && (
-            <SubmitButton validation={validation} isUpToDate={validation.text === text} taskIdRef={taskIdRef} />
+            <SubmitButton validation={validation} isUpToDate={validation.text === text} postOnce={postOnce} />
           )}
         </div>
       </div>
@@ -173,11 +172,11 @@ function Toolbar({ onReplaceText, text }) {
           {copied ? "Copied" : "Copy"}
         </ActionButton>
       )}
-      {text !== EMPTY_DRAFT && (
+      {!isEmptyDraft(text) && (
         <ActionButton
           needs={0}
           confirmation={{ title: "Begin anew?", text: "The text is replaced.", confirmLabel: "Begin anew" }}
-          perform={async () => onReplaceText(EMPTY_DRAFT)}
+          perform={async () => onReplaceText(newDraft())}
         >
           New
         </ActionButton>
@@ -231,7 +230,7 @@ const ProblemList = ({ problems, onGoToLine }) => (
 );
 
 /** What the experiment would affect, step by step, and whether the cluster would accept it. */
-function Preview({ preview }) {
+function Preview({ preview, spec }) {
   const { data: catalog } = useQuery("/faults", FETCH_ONCE);
   const parameterSchemas = (type) => catalog?.faults.find((fault) => fault.type === type)?.parameters.properties;
   const isOperator = useHasRole("operator");
@@ -290,7 +289,7 @@ function Preview({ preview }) {
           </li>
         ))}
       </ol>
-      <ClientTraffic steps={preview.steps} load={preview.load} />
+      <ClientTraffic steps={preview.steps} sendsRequests={sendsRequests(spec)} />
       {preview.load?.map((load) => (
         <p key={load.name}>
           <strong>{load.name}</strong> sends {formatNumber(load.requestsPerSecond)} requests per second to{" "}
@@ -310,11 +309,25 @@ function Preview({ preview }) {
 const bisectionRange = ({ stage, lastStep }) =>
   lastStep && { [stage.parameter]: `${formatNumber(stage.value)} to ${formatNumber(lastStep.stage.value)}` };
 
-/** The current request rate through the proxies. Without traffic, a proxy fault has no effect and proves nothing. */
-function ClientTraffic({ steps, load = [] }) {
-  const [rate, setRate] = useState(null);
+// A command may send requests too.
+const REQUESTING_PROBE_TYPES = ["http", "tcp", "command"];
+
+/** Return whether an experiment causes traffic of its own while its faults are active. */
+const sendsRequests = ({ load, steadyState }) =>
+  load?.length > 0 ||
+  [steadyState ?? []]
+    .flat()
+    .some((probe) => REQUESTING_PROBE_TYPES.includes(probe.type) && (probe.during?.includes("chaos") ?? true));
+
+/** Return whether a fault acts on a proxy that already runs, and not on one that its task starts. */
+const usesRunningProxy = ({ parameters }) =>
   // Every proxy fault has the parameter `probability`.
-  const usesProxies = steps.some((step) => step.faults.some((fault) => "probability" in fault.parameters));
+  "probability" in parameters && !parameters.dependency && !parameters.externalHost;
+
+/** The current request rate through the proxies. Without traffic, a proxy fault has no effect and proves nothing. */
+function ClientTraffic({ steps, sendsRequests }) {
+  const [rate, setRate] = useState(null);
+  const usesProxies = steps.some((step) => !step.pods?.length && step.faults.some(usesRunningProxy));
   const { data: cluster } = useQuery(usesProxies && "/nodes");
   const names = reachableNames(cluster?.nodes.filter((node) => node.proxies.length));
   useEffect(() => {
@@ -335,7 +348,7 @@ function ClientTraffic({ steps, load = [] }) {
   if (!usesProxies || rate === null) return null;
   if (rate) return <p>Clients send {formatCount(Math.ceil(rate), "request")} a second through the proxies now.</p>;
   return (
-    !load.length && (
+    !sendsRequests && (
       <p class="notice">
         No client uses the proxies now, so the faults would have no effect: send requests meanwhile, or give the
         experiment a <code>load</code>.
@@ -367,31 +380,29 @@ function Targets({ step: { actions: effectsByNode = {}, pods = [], ...step } }) 
 }
 
 /** The button that runs the experiment, or saves it if it has a schedule. */
-function SubmitButton({ validation, isUpToDate, taskIdRef }) {
+function SubmitButton({ validation, isUpToDate, postOnce }) {
   const isOperator = useHasRole("operator");
   const { body, preview } = validation;
   const isScheduled = body.document.spec.schedule != null;
   const run = async () => {
-    if (isScheduled) {
-      await post("/schedules", body);
-      location.hash = "#/schedules";
-      return;
-    }
-    taskIdRef.current ||= newId(preview.name.slice(0, 60));
-    try {
-      const { id } = await post("/tasks", { ...body, id: taskIdRef.current });
-      location.hash = encodePath`#/tasks/${id}`;
-    } catch (problem) {
-      // The cluster would refuse this ID again, so the next attempt needs a new one.
-      if (problem.hadNoEffect) taskIdRef.current = "";
-      throw problem;
-    }
+    const { id } = await postOnce("/tasks", preview.name, body);
+    location.hash = encodePath`#/tasks/${id}`;
+  };
+  const save = async ({ mayReplace }) => {
+    await post("/schedules", { ...body, mayReplace });
+    location.hash = "#/schedules";
+  };
+  const replacement = {
+    title: `Replace the schedule ${preview.name}?`,
+    text: "A different schedule has this name. It would be lost, and this one would take its place even if it is suspended. To keep both, change the name.",
+    confirmLabel: "Replace it",
   };
   return (
     <ActionButton
       class="primary large"
-      disabled={!isOperator || !isUpToDate || !(preview.accepted || isScheduled)}
-      perform={run}
+      disabled={!isOperator || !isUpToDate || !preview.accepted}
+      perform={isScheduled ? save : run}
+      replacement={isScheduled ? replacement : undefined}
     >
       {isScheduled
         ? "Keep it as a schedule"

@@ -1,6 +1,6 @@
 // The schedules page: experiments that run automatically, and freezes, during which no experiment may run.
 import { useState } from "preact/hooks";
-import { encodePath, newId, post, request } from "./api.js";
+import { encodePath, post, request, usePostOnce } from "./api.js";
 import { useQuery } from "./live.js";
 import { ActionButton, Card, Loading, PageTitle, RelativeTime, StateBadge, Table } from "./components.jsx";
 import { useHasRole } from "./session.js";
@@ -22,10 +22,9 @@ export function Schedules() {
       </>
     );
   };
+  const postOnce = usePostOnce();
   const triggerHandler = (schedule) => async () => {
-    const { id } = await post(encodePath`/schedules/${schedule.name}/trigger`, {
-      id: newId(schedule.name.slice(0, 60)),
-    });
+    const { id } = await postOnce(encodePath`/schedules/${schedule.name}/trigger`, schedule.name);
     location.hash = encodePath`#/tasks/${id}`;
   };
   const renderActions = (schedule) => (
@@ -77,7 +76,9 @@ export function Schedules() {
                 "Next",
                 (schedule) =>
                   schedule.suspended ? (
-                    <StateBadge state="paused">suspended</StateBadge>
+                    <StateBadge state="paused">
+                      {schedule.missingSecrets?.length ? `lacks ${schedule.missingSecrets.join(", ")}` : "suspended"}
+                    </StateBadge>
                   ) : (
                     <RelativeTime ms={schedule.upcomingMs[0]} />
                   ),
@@ -128,8 +129,11 @@ function Freezes() {
   );
 }
 
+const NO_FREEZE = { from: "", to: "", reason: "" };
+
 function AddFreeze() {
-  const [values, setValues] = useState({ from: "", to: "", reason: "" });
+  const [values, setValues] = useState(NO_FREEZE);
+  const postOnce = usePostOnce();
   const renderField = (name, label, type) => (
     <label>
       {label}
@@ -141,13 +145,14 @@ function AddFreeze() {
       />
     </label>
   );
-  const addFreeze = () =>
-    post("/freezes", {
+  const addFreeze = async () => {
+    await postOnce("/freezes", "freeze", {
       fromMs: Date.parse(values.from),
       toMs: Date.parse(values.to),
       reason: values.reason,
-      id: newId("freeze"),
     });
+    setValues(NO_FREEZE);
+  };
   return (
     <details>
       <summary>Add a freeze</summary>

@@ -3,6 +3,7 @@ import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 
 const STORAGE_KEY = "raftchaos-session";
+const TOKEN_PREFIX = "rct_";
 const loadCredential = () => sessionStorage.getItem(STORAGE_KEY) ?? "";
 
 /** Store the credential for later requests: an API token, or the session secret from `raftchaos console`. */
@@ -30,7 +31,10 @@ export function requestCredentialFromTabs(listener) {
   if (!loadCredential()) tabChannel.postMessage({ asks: true });
 }
 
-/** Sign out in all tabs. */
+/** Return whether the credential is a session of `raftchaos console`. A token is its owner's, and outlives the page. */
+export const hasConsoleSession = () => loadCredential() !== "" && !loadCredential().startsWith(TOKEN_PREFIX);
+
+/** Forget the credential in all tabs. */
 export function clearCredential() {
   saveCredential("");
   tabChannel.postMessage({ secret: "" });

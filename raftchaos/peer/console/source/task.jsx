@@ -1,6 +1,6 @@
 // The page of one task: its live progress while it runs, and its results afterwards.
 import { useContext, useEffect, useRef } from "preact/hooks";
-import { encodePath, openApiPage, post } from "./api.js";
+import { encodePath, openApiPage, post, usePostOnce } from "./api.js";
 import { Connectivity, PEER, useQuery } from "./live.js";
 import { UnconfirmedFaults } from "./reverts.jsx";
 import {
@@ -99,8 +99,9 @@ function ExperimentResults({ task, report, problem, hasBegun }) {
 function TaskActions({ task }) {
   const isOperator = useHasRole("operator");
   const commandHandler = (command, body) => () => post(encodePath`/tasks/${task.id}/` + command, body);
+  const postOnce = usePostOnce();
   const rerun = async () => {
-    const { id } = await post(encodePath`/tasks/${task.id}/rerun`);
+    const { id } = await postOnce(encodePath`/tasks/${task.id}/rerun`, task.name);
     location.hash = encodePath`#/tasks/${id}`;
   };
   if (hasEnded(task)) {

@@ -1,5 +1,5 @@
 // The experiments page: a paginated list of tasks, with the running ones first and then the newest.
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { useQuery } from "./live.js";
 import { Card, Loading, OutcomeBadge, PageTitle, RelativeTime, Table } from "./components.jsx";
@@ -11,8 +11,6 @@ const FIRST_PAGE_SIZE = 50;
 const MAX_PAGE_SIZE = 200;
 
 export function Tasks() {
-  // Each cursor is the ID of the task after which a page starts.
-  const [cursors, setCursors] = useState([""]);
   const isOperator = useHasRole("operator");
   return (
     <>
@@ -28,30 +26,33 @@ export function Tasks() {
         Experiments
       </PageTitle>
       <Card>
-        {cursors.map((after, index) => (
-          <TaskListPage
-            key={after}
-            after={after}
-            onLoadMore={index + 1 === cursors.length && ((next) => setCursors([...cursors, next]))}
-          />
-        ))}
+        <TaskListPage after="" />
       </Card>
     </>
   );
 }
 
-function TaskListPage({ after, onLoadMore }) {
+/**
+ * The tasks after the one with the ID `after`, and on request the following pages. Each page starts where the previous
+ * one ends now, because new tasks push the older ones back.
+ */
+function TaskListPage({ after }) {
+  const [showsOlder, setShowsOlder] = useState(false);
+  const latestData = useRef(null);
   const isFirst = after === "";
   const listPath = isFirst
     ? `/tasks?limit=${FIRST_PAGE_SIZE}`
     : `/tasks?limit=${MAX_PAGE_SIZE}&after=${encodeURIComponent(after)}`;
-  const { data, problem } = useQuery(listPath, { seconds: isFirst ? 10 : Infinity, events: isFirst });
+  const { data: fetchedData, problem } = useQuery(listPath, { seconds: isFirst ? 10 : Infinity, events: isFirst });
+  // The rows stay in place while the page is fetched from a new start.
+  const data = (latestData.current = fetchedData ?? (problem ? null : latestData.current));
   if (!data) return <Loading problem={problem} />;
   return (
     <>
       <TaskTable tasks={data.tasks} emptyMessage="None has run yet." />
-      {onLoadMore && data.next && (
-        <button type="button" onClick={() => onLoadMore(data.next)}>
+      {data.next && showsOlder && <TaskListPage after={data.next} />}
+      {data.next && !showsOlder && (
+        <button type="button" onClick={() => setShowsOlder(true)}>
           Older ones
         </button>
       )}

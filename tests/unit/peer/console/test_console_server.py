@@ -73,6 +73,22 @@ async def test_a_link_opens_the_console_once(console: RunningConsole) -> None:
         assert response.status == 401
 
 
+async def test_signing_out_ends_only_that_session_and_its_stream(console: RunningConsole) -> None:
+    await console.sign_in()
+    other_session = dict(console.browser.headers)
+    await console.sign_in()
+    async with console.browser.get(f"{API}/events") as stream:
+        await stream.content.readany()
+        async with console.browser.delete(f"{API}/session") as response:
+            assert response.status == 200
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await asyncio.wait_for(stream.read(), 10)
+    async with console.browser.get(f"{API}/session") as response:
+        assert response.status == 401
+    async with console.browser.get(f"{API}/session", headers=other_session) as response:
+        assert response.status == 200
+
+
 def test_a_link_expires_and_a_session_secret_does_not() -> None:
     now = 0.0
     sessions = Sessions(lambda: now)
