@@ -35,6 +35,7 @@ from raftchaos.experiments.state.probe_assignment import assigned_nodes
 from raftchaos.experiments.state.progress import Progress, max_concurrent_nodes, slots
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.runs import Run, Survival
+from raftchaos.experiments.state.secrets import without_secrets
 from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.spec.resolved import ResolvedStep
@@ -102,7 +103,7 @@ def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: i
 def _describe_loads(
     state: ClusterState, orchestration: ResolvedOrchestration, task: Task | None
 ) -> Iterator[PlannedLoad]:
-    for load in orchestration.load:
+    for load in without_secrets(orchestration).load:
         nodes = () if task is None else tuple(assigned_nodes(load.source_nodes, task, state.nodes))
         request = redact_load(load.parameters)
         target = request.address or f"{request.method} {request.url}"
@@ -120,7 +121,7 @@ def _describe_steps(
         for targets in target_groups:
             for run_id, seconds in _simulate_runs(state, replace(task, targets=targets), now_ms):
                 runs_by_step[run_id.step].append(PlannedRun(str(run_id), run_id.node, seconds))
-    for step, step_runs in zip(orchestration.steps, runs_by_step, strict=True):
+    for step, step_runs in zip(without_secrets(orchestration).steps, runs_by_step, strict=True):
         yield PlannedStep(
             name=step.name,
             scenario=step.scenario,

@@ -196,9 +196,8 @@ async def test_a_probe_counts_as_traffic(idle_shop: Shop, peer: PeerProcess, bro
     await browser.sees(IDLE_NOTICE)
     url = f"http://127.0.0.1:{idle_shop.ports['node-1']}/"
     await browser.value("performance.clearResourceTimings()")
-    await open_draft(
-        browser, experiment("probed", steadyState=[{"name": "a", "type": "http", "parameters": {"url": url}}])
-    )
+    probe = {"name": "served", "type": "http", "parameters": {"url": url}}
+    await open_draft(browser, orchestration("parallel", [outage("down", 10)], steadyState=[probe]))
     await browser.sees("It would affect 1 node")
     await browser.until(
         "performance.getEntriesByType('resource').some((entry) => entry.name.includes('series/requests'))"
