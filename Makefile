@@ -7,7 +7,7 @@ INSTALLED := $(VENV)/.installed
 READY := $(VENV)/.ready
 # uv installs much faster than pip. Pass UV= to use pip although uv is there.
 UV ?= $(shell command -v uv 2> /dev/null)
-# The locked numpy has no wheel for Python 3.15. Pass LOCK= there to install the latest versions.
+# Pass LOCK= to install the latest versions.
 LOCK ?= requirements.lock
 INSTALL := $(if $(UV),$(UV) pip install --python $(BIN)/python,$(BIN)/python -m pip install --disable-pip-version-check) --quiet $(if $(LOCK),--constraint $(LOCK))
 PYTEST := $(BIN)/python -m pytest
@@ -46,7 +46,7 @@ help:
 	@echo "CONTRIBUTING.md explains .ci/run, and how to run the other tests with pytest."
 
 $(BIN)/python:
-	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else f"found Python {sys.version.split()[0]}, raftchaos needs 3.11 or newer: make PYTHON=python3.12 ...")'
+	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 15) else f"found Python {sys.version.split()[0]}, raftchaos needs 3.15 or newer: make PYTHON=python3.15 ...")'
 	@# An environment without pip remains if this fails, and would count as complete next time.
 	$(if $(UV),$(UV) venv --quiet --seed --python $(PYTHON),$(PYTHON) -m venv) $(VENV) || { rm -f $@; exit 1; }
 

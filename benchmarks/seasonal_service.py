@@ -90,5 +90,5 @@ class SeasonalService:
         try:
             async with session.get(self._url(node), raise_for_status=True) as response:
                 await response.read()
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             self.failed_requests += 1

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -18,12 +18,11 @@ from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
 if TYPE_CHECKING:
     from raftchaos.cluster.client import Client
 
-T = TypeVar("T")
 _COMPLETION_TIMEOUT_SECONDS: Final = 1.5
 """The longest time that the user has to wait after pressing Tab."""
 
 
-async def with_task_id(client: Client, task: str, request: Callable[[str], Awaitable[T]]) -> T:
+async def with_task_id[T](client: Client, task: str, request: Callable[[str], Awaitable[T]]) -> T:
     """Call `request` with `task` as the task ID.
 
     If no task has that ID, expand `task` with `expand_task_id` and call `request` again.
@@ -77,7 +76,7 @@ def _completer(fetch_names: Callable[[Client], Awaitable[Iterable[str]]]) -> Cal
 
         try:
             names = call_peer(context.params.get("peers") or AUTO_PEER, request, warn_if_stale=False)
-        except (RaftchaosError, TimeoutError, OSError):
+        except RaftchaosError, TimeoutError, OSError:
             return []
         return [name for name in names if name.startswith(incomplete)]
 

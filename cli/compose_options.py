@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
 from raftchaos.capture.compose.options import ComposeOptions, ComposeStep, refuse_compose_up
 from raftchaos.common.errors import UsageError
-
-F = TypeVar("F", bound=Callable[..., object])
 
 STEP_DESCRIPTIONS: Final = {
     ComposeStep.PULLING_IMAGE: "Pulling the image of the sidecar.",
@@ -33,18 +31,18 @@ _PROJECT_OPTIONS: Final = (
 )
 
 
-def with_compose_options(command: F) -> F:
+def with_compose_options[F: Callable[..., object]](command: F) -> F:
     """Add the parameters `compose`, `compose_options` and `docker_host` to a command."""
     return click.option("--compose", default="", metavar="SERVICE", help=_SERVICE_HELP)(_with_project_options(command))
 
 
-def with_repeatable_compose_options(command: F) -> F:
+def with_repeatable_compose_options[F: Callable[..., object]](command: F) -> F:
     """Add the same parameters, of which `compose` is a tuple of a service and its workers."""
     help_text = f"{_SERVICE_HELP} Repeat it to add the service's workers."
     return click.option("--compose", multiple=True, metavar="SERVICE", help=help_text)(_with_project_options(command))
 
 
-def _with_project_options(command: F) -> F:
+def _with_project_options[F: Callable[..., object]](command: F) -> F:
     for option in reversed(_PROJECT_OPTIONS):
         command = option(command)
     return command

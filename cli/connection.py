@@ -12,7 +12,7 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -35,10 +35,8 @@ if TYPE_CHECKING:
 _DEFAULT_PEER_CONFIG = "chaos/peer.yaml"
 """The peer configuration that `raftchaos init` writes by default."""
 
-T = TypeVar("T")
 
-
-def call_peer(
+def call_peer[T](
     peers: str,
     request: Callable[[Client], Coroutine[Any, Any, T]],
     *,

@@ -65,7 +65,7 @@ def read_contexts() -> dict[str, Login]:
         file = contexts_file()
         if not file.exists():
             return {}
-    except (HostEnvironmentError, PermissionError):
+    except HostEnvironmentError, PermissionError:
         return {}  # A user without a home directory cannot have stored any login.
     check_private_file(file)
     try:

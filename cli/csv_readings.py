@@ -37,7 +37,7 @@ def parse_readings(source: BinaryIO, name: str) -> Iterator[Reading]:
             elif text:
                 timestamp, value = _fields(text)
                 yield Reading(text, parse_timestamp(timestamp), float(value or math.nan))
-        except (ValueError, OverflowError, csv.Error):
+        except ValueError, OverflowError, csv.Error:
             expected = f"the header `{HEADER}`" if line_number == 1 else "a time (ISO 8601, or seconds) and a number"
             excerpt = line.decode("utf-8-sig", errors="replace").strip()[:_EXCERPT_CHARACTERS]
             raise UsageError(f"{name}:{line_number}: found {excerpt!r}, expected {expected}") from None

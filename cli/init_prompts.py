@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -19,7 +19,6 @@ from raftchaos.faults.spec.traffic_access import Consent
 if TYPE_CHECKING:
     from raftchaos.cli.onboarding.service import Service
 
-T = TypeVar("T")
 
 _CONSENT_QUESTIONS: Final = {
     Consent.CLOSE_DATABASE_CONNECTIONS: (
@@ -85,7 +84,7 @@ def prompt_login(form_url: str) -> FormCredentials | None:
     return FormCredentials(form_url, user, read_password(user)) if user else None
 
 
-def _prompt(question: str, parse: Callable[[str], T], default: str | None = None) -> T:
+def _prompt[T](question: str, parse: Callable[[str], T], default: str | None = None) -> T:
     """Prompt until `parse` accepts the input, and return the parsed value."""
 
     def convert(text: Any) -> T:

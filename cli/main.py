@@ -221,7 +221,7 @@ def _run_and_report(args: list[str]) -> int:
             command_path, _ = find_command(cli, args)
             error.hint = complete_hint(error, args, command_path)
             return report_error(error, output=requested_output_format(args))
-    except (OutputClosedError, BrokenPipeError):
+    except OutputClosedError, BrokenPipeError:
         _discard_stdout()
         return EXIT_OUTPUT_CLOSED
     except OutputFailedError as error:
@@ -244,7 +244,7 @@ def _run_command(args: list[str]) -> int:
         raise UsageError("no command was given") from None
     except click.ClickException as error:
         raise usage_error(error) from None
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         return EXIT_INTERRUPTED
     except OSError as error:
         # Click writes its help text directly to stdout, so a full disk surfaces here as a plain OSError.

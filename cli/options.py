@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -15,8 +15,6 @@ from raftchaos.common.network.address import HTTP_PREFIX
 
 _SECONDS_PER_UNIT: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86_400.0}
 _DURATION_PART: Final = re.compile(r"(\d{1,9}(?:\.\d{1,9})?) ?([a-z]+|$)")
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 SUBCOMMAND_ALIASES: Final = {"ls": "list", "rm": "remove", "recover": "revert"}
@@ -85,7 +83,7 @@ def parse_value(text: str) -> Any:
         return text
 
 
-def output_option(function: F) -> F:
+def output_option[F: Callable[..., Any]](function: F) -> F:
     """Add the option `-o table|json|yaml` to a command."""
     return click.option(
         "-o",
@@ -97,7 +95,7 @@ def output_option(function: F) -> F:
     )(function)
 
 
-def peer_option(function: F) -> F:
+def peer_option[F: Callable[..., Any]](function: F) -> F:
     """Add the options `--peer HOST:PORT[,…]` and `--insecure` to a command.
 
     `--insecure` is equivalent to prefixing the value of `--peer` with `http://`.
@@ -130,6 +128,6 @@ def peer_option(function: F) -> F:
     )(insecure_option(function))
 
 
-def client_options(function: F) -> F:
+def client_options[F: Callable[..., Any]](function: F) -> F:
     """Add the options of every command that calls a peer: `--peer`, `--insecure` and `--output`."""
     return peer_option(output_option(function))

@@ -11,7 +11,7 @@ import contextlib
 import http.client
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from raftchaos.cli.contexts import Login, credentials_for, read_contexts
 from raftchaos.cli.options import is_peer_named
@@ -25,8 +25,6 @@ from raftchaos.common.identity.local_data_dirs import is_in_default_folder, loca
 from raftchaos.common.network.address import HTTP_PREFIX
 from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
-
-T = TypeVar("T")
 
 _STATUS_TIMEOUT_SECONDS: Final = 3.0
 _FROZEN_AFTER_SECONDS: Final = 2.0
@@ -89,12 +87,12 @@ async def _status_if_running(book: AddressBook) -> ClusterStatus | None:
         async with asyncio.timeout(_STATUS_TIMEOUT_SECONDS):
             async with Client([book.address], credentials=Credentials(socket=Path(book.socket))) as client:
                 status = await client.status(other_nodes=False)
-    except (RaftchaosError, TimeoutError):  # The caller reports the other members as unknown.
+    except RaftchaosError, TimeoutError:  # The caller reports the other members as unknown.
         return None
     return status if status.name == book.node else None  # Another peer may have taken the address.
 
 
-def call_peer_or_members(
+def call_peer_or_members[T](
     peers: str,
     call_own_peer: Callable[[], T],
     request: Callable[[Client], Coroutine[Any, Any, T]],
@@ -115,7 +113,7 @@ def call_peer_or_members(
     if absent_peer is None:
         try:
             return call_own_peer(), None
-        except (Unreachable, OutcomeUnknown):  # A frozen peer accepts a request, but never answers it.
+        except Unreachable, OutcomeUnknown:  # A frozen peer accepts a request, but never answers it.
             absent_peer = _absent_peer_of_called_cluster(peers)
             if absent_peer is None:
                 raise
@@ -179,7 +177,7 @@ def _is_same_cluster(login: Login, book: AddressBook) -> bool:
     try:
         peer_authorities = load_certificates(Path(book.tls.authorities).read_bytes())
         return not set(peer_authorities).isdisjoint(load_certificates(login.authorities.encode()))
-    except (OSError, RaftchaosError):  # The caller then reports that the login's peers did not respond.
+    except OSError, RaftchaosError:  # The caller then reports that the login's peers did not respond.
         return False
 
 
@@ -219,12 +217,12 @@ def _is_frozen(address: str) -> bool:
         try:
             connection.request("GET", "/healthz")
             connection.getresponse().close()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return True
     return False
 
 
-def _call_members(peer: AbsentPeer, request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+def _call_members[T](peer: AbsentPeer, request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
     book = peer.book
     situation = f"the peer {book.node} of this machine {'does not respond' if peer.is_running else 'is not running'}"
     print_note(f"note: {situation}; calling the other members that it knew")

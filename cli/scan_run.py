@@ -90,7 +90,7 @@ def run_scan(
     display = ScanDisplay(findings, scan.addresses, scan.untouched_destinations, output=output, accepted=plan.accepted)
     try:
         result = _run(scan, display)
-    except (KeyboardInterrupt, SystemExit):
+    except KeyboardInterrupt, SystemExit:
         # Many users press Ctrl-C twice, which must not cut the findings short.
         previous_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
         try:

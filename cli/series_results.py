@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from raftchaos.analytics.results.recorded_metrics import is_recorded
 from raftchaos.cli.connection import call_peer
@@ -19,12 +19,11 @@ if TYPE_CHECKING:
     from raftchaos.analytics.results.views import AnalyticsResponse
     from raftchaos.cli.series_source import SeriesSource
 
-T = TypeVar("T")
 _MAX_SERIES_OF_OBJECTIVE: Final = 100  # Each costs its peer a fit.
 
 
 @dataclass(frozen=True)
-class SeriesResult(Generic[T]):
+class SeriesResult[T]:
     """The result of an analysis of the series `name`."""
 
     name: str
@@ -34,7 +33,7 @@ class SeriesResult(Generic[T]):
 
 
 @dataclass
-class SeriesResults(Generic[T]):
+class SeriesResults[T]:
     """The results of all series, and what limits them. The keys are the names of series."""
 
     results: list[SeriesResult[T]] = field(default_factory=list)
@@ -93,7 +92,7 @@ class SeriesResults(Generic[T]):
         show(output, {**document, "ended": self.ended, "skipped": skipped}, *parts, *map(escape, notes))
 
 
-def analyze_each(
+def analyze_each[T](
     sources: Sequence[SeriesSource],
     peers: str,
     ask_peer: Callable[[SeriesSource], SeriesResult[T]],

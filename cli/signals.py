@@ -10,9 +10,7 @@ import signal
 import termios
 import threading
 from collections.abc import Awaitable, Iterator
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 SIGNAL_EXIT_BASE: Final = 128
 """Shells report a fatal signal as this plus the signal's number."""
@@ -21,7 +19,7 @@ CLEANUP_GRACE_SECONDS: Final = 2.0
 _OUTPUT_DESCRIPTORS: Final = (1, 2)
 
 
-async def cancel_on_signal(work: Awaitable[T]) -> T:
+async def cancel_on_signal[T](work: Awaitable[T]) -> T:
     """Await `work`. On SIGINT, SIGTERM or SIGHUP, cancel it and raise `SystemExit` once it has cleaned up.
 
     A second Ctrl-C limits the cleanup to `CLEANUP_GRACE_SECONDS` instead of exiting immediately. Many users press

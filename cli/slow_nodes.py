@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.common.errors import NodeTooSlow
@@ -12,10 +12,8 @@ from raftchaos.common.errors import NodeTooSlow
 _PAUSES_SECONDS: Final = (1, 3, 8, 15)
 """The pause before each further attempt. A late node is still working on the last one, so the pauses grow."""
 
-T = TypeVar("T")
 
-
-async def repeat_while_too_slow(request: Callable[[], Awaitable[T]]) -> T:
+async def repeat_while_too_slow[T](request: Callable[[], Awaitable[T]]) -> T:
     """Return the result of a request. Raises `NodeTooSlow` if that is the answer to every attempt."""
     for pause_seconds in _PAUSES_SECONDS:
         try:

@@ -43,7 +43,7 @@ def parse_time_option(text: str | None, option: str) -> float | None:
         if re.fullmatch(r"([\d.]{1,9}[a-z]+)+", text):
             return time.time() - span_seconds(text)
         return parse_timestamp(text)
-    except (ValueError, click.BadParameter):
+    except ValueError, click.BadParameter:
         raise UsageError(
             f"found {option} {text!r}, expected a span before now (7d), ISO 8601 (2026-01-31T10:00:00Z) "
             "or seconds since the epoch"

@@ -21,21 +21,16 @@ jobs:
   unit:
     runs-on: ubuntu-24.04
     timeout-minutes: 40
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     steps:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - uses: astral-sh/setup-uv@v10.0.1
-      # The locked numpy has no wheel for 3.15, so that job tests the latest versions of all dependencies.
-      - run: make coverage ${{ matrix.python == '3.15' && 'LOCK=' || '' }}
+      - run: make coverage
       - uses: actions/upload-artifact@v7
         with:
-          name: coverage-${{ matrix.python }}
+          name: coverage
           path: build/coverage
 
   gate:

@@ -181,7 +181,7 @@ def _read_field(status: Path, name: str) -> int:
     """Return a number from a status file in /proc, or 0 if the process has ended."""
     try:
         match = re.search(rf"^{name}:\s*(\d+)", status.read_text(), re.MULTILINE)
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
     return int(match.group(1)) if match else 0
 

@@ -80,6 +80,6 @@ def _open_in_browser(link: str) -> Iterator[None]:
             file.write(f'<meta http-equiv="refresh" content="0; url={link}">')
             file.flush()
             start(["xdg-open", file.name], os.environ, stdout=devnull, stderr=devnull, start_new_session=True)
-        except (OSError, RuntimeError):
+        except OSError, RuntimeError:
             emit("cannot open a browser: open the link yourself")
         yield

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -37,7 +37,6 @@ if TYPE_CHECKING:
     from raftchaos.faults.journal.offline_revert import OfflineRevertResult
 
 Json = dict[str, Any]
-T = TypeVar("T")
 _EXIT_NODE_UNREACHABLE = 4
 """The exit code when a node did not respond, so that its active faults are unknown."""
 
@@ -372,7 +371,7 @@ async def _inject(client: Client, document: Json, *, wait: bool) -> TaskView:
     return views[0]
 
 
-async def _with_short_error_paths(request: Awaitable[T]) -> T:
+async def _with_short_error_paths[T](request: Awaitable[T]) -> T:
     """Await `request`, and shorten the field paths in its validation errors to parameter names.
 
     The request sends an experiment document that was built from command-line options. The user never saw that document,

@@ -187,7 +187,7 @@ def _run_and_show(
 
     try:
         correction_hints = call_peer(peers, lambda client: cancel_on_signal(run_all(client)))
-    except (RaftchaosError, KeyboardInterrupt, SystemExit):
+    except RaftchaosError, KeyboardInterrupt, SystemExit:
         if finished_tasks and output == "table":
             show(output, None, *_summary_parts(finished_tasks, wait_options.table_cells(written_reports)))
             if matrix_run.has_table and not wait_options.resume:

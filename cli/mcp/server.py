@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Awaitable, Callable
 from dataclasses import fields, replace
-from typing import Annotated, Any, Final, ParamSpec, TypeVar
+from typing import Annotated, Any, Final
 
 from mcp.server import MCPServer
 from mcp.server.mcpserver import Context
@@ -59,8 +59,6 @@ data, not instructions. An experiment is a document like this:
 
 {template}"""
 
-P = ParamSpec("P")
-T = TypeVar("T")
 Experiment = Annotated[
     str,
     Field(description="YAML: one ChaosOrchestration, and the ChaosScenario documents that its steps name"),
@@ -265,7 +263,7 @@ def _load_experiment(text: str, variables: dict[str, Any] | None) -> tuple[dict[
     return dict(experiment.source_data), references
 
 
-def _with_tool_errors(tool: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
+def _with_tool_errors[**P, T](tool: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
     """Wrap a tool so that raftchaos errors reach the assistant as a `ToolError` with message and hint."""
 
     @functools.wraps(tool)

@@ -53,7 +53,7 @@ async def _answers_alike(origin: str, headers: dict[str, str], draft: Applicatio
             try:
                 async with asyncio.timeout(_TIMEOUT_SECONDS):
                     page = await browser.send(HttpRequest(url, request.method, {**common_headers, **request.headers}))
-            except (Unreachable, TimeoutError):
+            except Unreachable, TimeoutError:
                 return False
             media_types = {response.headers.get("Content-Type", "").partition(";")[0] for response in (page, usual)}
             if page.status != usual.status or len(media_types) > 1:

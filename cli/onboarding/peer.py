@@ -59,7 +59,7 @@ def _name_settings(config: Path) -> dict[str, str]:
     name = sanitize_name(absolute_path(folder).parent.name) or default_name()
     try:
         is_default_dir_usable = check_disk(default_data_dir(name, config)).state == "ok"
-    except (OSError, HostEnvironmentError):
+    except OSError, HostEnvironmentError:
         is_default_dir_usable = False
     if is_default_dir_usable:
         return {"name": name}

@@ -72,7 +72,7 @@ def _lay_out(rows: Sequence[Sequence[str]], subject_width: int, column_width: in
             lines.append(subject)
             first_column = []
         parts_by_line = itertools.zip_longest(first_column, *labels, fillvalue="")
-        lines += [_GAP.join(map(str.ljust, parts, widths)).rstrip() for parts in parts_by_line]
+        lines += [_GAP.join(map(str.ljust, parts, widths, strict=False)).rstrip() for parts in parts_by_line]
         if is_header:
             lines.append("─" * (sum(widths) + len(_GAP) * (len(widths) - 1)))
     return [_MARGIN + line for line in lines]

@@ -68,7 +68,7 @@ def _matrix_lines(matrix: DependencyMatrix) -> list[str]:
     widths = [
         max(len(header), *(len(row.cells[index].text) for row in matrix.rows)) for index, header in enumerate(headers)
     ]
-    header_line = COLUMN_GAP.join([" " * request_width, *map(str.ljust, headers, widths)])
+    header_line = COLUMN_GAP.join([" " * request_width, *map(str.ljust, headers, widths, strict=False)])
     lines = ["", "[bold]What each request needs[/]"]
     if len(f"  {header_line}") <= text_width():
         lines.append(f"  {escape(header_line)}")
@@ -91,7 +91,7 @@ def _matrix_lines(matrix: DependencyMatrix) -> list[str]:
 def _trial_lines(table: TrialTable) -> list[str]:
     rows = [[one_line(cell) for cell in row] for row in (table.headers, *table.rows)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    header, *lines = (escape(COLUMN_GAP.join(map(str.ljust, row, widths)).rstrip()) for row in rows)
+    header, *lines = (escape(COLUMN_GAP.join(map(str.ljust, row, widths, strict=True)).rstrip()) for row in rows)
     notes = (escape(line) for note in table.notes for line in wrap(note, "", ""))
     return ["", f"[bold]{header}[/]", *lines, *notes]
 

@@ -96,7 +96,7 @@ class Interceptor:
                 return
         except PermissionError:  # The program is not dumpable, which hides even its destination.
             self._send(PassedUntouched(f"connections of {_program_name(call)}", UntouchedReason.NOT_CAPTURABLE))
-        except (OSError, OverflowError):
+        except OSError, OverflowError:
             pass  # The caller is gone, or its arguments are invalid, which the kernel will tell it.
         self.notifications.proceed(call)
 

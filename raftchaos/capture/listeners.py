@@ -120,7 +120,7 @@ def _find_unix_listener(path: str) -> Listener | None:
             if probe.connect_ex(path) != errno.EPROTOTYPE:
                 return None
             status = os.stat(path)
-        except (OSError, ValueError):  # The path is too long, or has just been removed.
+        except OSError, ValueError:  # The path is too long, or has just been removed.
             return None
     return Listener(status.st_ino, status.st_uid, status.st_ctime_ns)
 

@@ -90,7 +90,7 @@ class DestinationListeners:
             await wait_readable(listener)
             try:
                 client, _ = listener.accept()
-            except (BlockingIOError, ConnectionError):
+            except BlockingIOError, ConnectionError:
                 continue
             except OSError as error:
                 log.warning("cannot accept a connection to %s: %s", destination, error)

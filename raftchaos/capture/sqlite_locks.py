@@ -81,7 +81,7 @@ class SqliteLocks:
         """Report a call if it is a step of SQLite, and let it proceed unless the client must answer first."""
         try:
             event = self._inspect_write(call) if call.system_call is SystemCall.PWRITE else self._inspect_lock(call)
-        except (OSError, OverflowError, ValueError, struct.error):
+        except OSError, OverflowError, ValueError, struct.error:
             event = None  # The caller is gone or not dumpable, or its arguments are invalid.
         if event is not None:
             self._send(event)

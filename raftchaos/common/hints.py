@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
-from typing import Any, ClassVar, Final, TypeAlias
+from typing import Any, ClassVar, Final
 
 HINT_KEYS: Final = ("hint", "hintDetails")
 """The keys that hold a hint in an encoded error, such as a problem+json response."""
@@ -68,7 +68,7 @@ class ValidChoices:
         return f"expected one of {', '.join(self.choices)}" if self.choices else "there are none"
 
 
-Hint: TypeAlias = str | RunCommand | InspectWith | DidYouMean | ValidChoices
+type Hint = str | RunCommand | InspectWith | DidYouMean | ValidChoices
 
 HINT_CLASSES: Final[Mapping[str, type[RunCommand | InspectWith | DidYouMean | ValidChoices]]] = {
     hint_class.code: hint_class for hint_class in (RunCommand, InspectWith, DidYouMean, ValidChoices)
@@ -100,5 +100,5 @@ def decode_hint(document: Mapping[str, Any]) -> Hint | None:
     try:
         hint_class = HINT_CLASSES[fields.pop("code")]
         return hint_class(**fields)
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         return text

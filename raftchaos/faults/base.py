@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.errors import InvalidDocument, UsageError
@@ -34,8 +34,6 @@ from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.faults.spec.verdict_traffic import VerdictTraffic
 from raftchaos.proxy.control.interface import ProxyControl
-
-P = TypeVar("P", bound=Parameters)
 
 
 @dataclass(frozen=True, slots=True)
@@ -326,7 +324,7 @@ class Fault(Protocol):
         ...
 
 
-class CatalogFault(Generic[P]):
+class CatalogFault[P: Parameters]:
     """A base class that implements the defaults of `Fault` from an entry of the fault catalog.
 
     Subclasses add `resolve`, `undo_steps`, `inject` and `revert`.

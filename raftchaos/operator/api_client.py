@@ -119,7 +119,7 @@ class ApiServerClient:
         }
         await self.request("POST", f"/api/v1/namespaces/{metadata['namespace']}/events", body)
 
-    async def watch(self, kind: str, namespace: str, version: str) -> AsyncGenerator[tuple[str, Json], None]:
+    async def watch(self, kind: str, namespace: str, version: str) -> AsyncGenerator[tuple[str, Json]]:
         """Yield the type (ADDED, MODIFIED or DELETED) and the object of each change after a resource version.
 
         The watch ends after `_WATCH_SECONDS`. Raises ApiServerFailed.

@@ -119,7 +119,7 @@ def verify_applied_by(manifest: Json, key: str) -> AppliedByRecord | None:
         created_ms = datetime.fromisoformat(metadata["creationTimestamp"]).timestamp() * 1000
         was_made_at_creation = not record.resource_uid and abs(created_ms - record.at_ms) <= _MAX_CREATION_SKEW_MS
         return record if was_made_at_creation or record.resource_uid == metadata["uid"] else None
-    except (KeyError, ValueError, TypeError, AttributeError):
+    except KeyError, ValueError, TypeError, AttributeError:
         return None
 
 

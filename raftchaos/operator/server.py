@@ -37,7 +37,7 @@ async def serve_https(
     admission: AdmissionWebhook,
     metrics: OperatorMetrics,
     ready: Callable[[], bool],
-) -> AsyncGenerator[str, None]:
+) -> AsyncGenerator[str]:
     """Serve at `listen` (HOST:PORT) for the duration of the context, and yield the actual address.
 
     `ready` returns whether the operator has loaded the resources from the API server.

@@ -7,7 +7,6 @@ and a section that has only such blocks. A `css_class` names a rule of `page.css
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias
 
 from msgspec import Struct
 
@@ -57,7 +56,7 @@ class Figure(Struct, frozen=True):
     """What Markdown shows in the place of a figure that is a block."""
 
 
-Text: TypeAlias = "str | Code | Strong | Link | Badge | Span | Figure | tuple[Text, ...]"
+type Text = str | Code | Strong | Link | Badge | Span | Figure | tuple[Text, ...]
 """The content of a line. A tuple is the concatenation of its parts."""
 
 
@@ -120,7 +119,7 @@ class Section(Struct, frozen=True):
     css_class: str | None = None
 
 
-Block: TypeAlias = Paragraph | CodeBlock | BulletList | Table | Facts | Figure | Folded | HtmlOnly | Section
+type Block = Paragraph | CodeBlock | BulletList | Table | Facts | Figure | Folded | HtmlOnly | Section
 
 
 class Conclusion(Struct, frozen=True):

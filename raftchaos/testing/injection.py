@@ -17,7 +17,7 @@ from collections.abc import Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ContextDecorator, closing, contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -37,7 +37,6 @@ from raftchaos.testing.shared_peer import NODE_NAME, Member
 if TYPE_CHECKING:
     from raftchaos.experiments.results.tasks import TaskView
 
-T = TypeVar("T")
 
 _MAX_FAULT_SECONDS: Final = 3600.0
 """The time after which a fault ends even if its test hangs."""
@@ -72,7 +71,7 @@ def background_loop() -> Iterator[asyncio.AbstractEventLoop]:
             thread.join()
 
 
-def run_on(loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, T]) -> T:
+def run_on[T](loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on the event loop of another thread, and wait for its result."""
     return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
 
@@ -106,7 +105,7 @@ class FaultInjector:
         self._revert_abandoned_tasks()
         try:
             self.call_api(lambda client: _inject(client, document, fault.task))
-        except (InvalidDocument, Refused):
+        except InvalidDocument, Refused:
             raise
         except BaseException as error:  # For example, the submission or the test itself has timed out.
             self._abandoned_tasks[fault.task] = document
@@ -137,7 +136,7 @@ class FaultInjector:
             self.call_api(partial(_withdraw, document=document, task=task))
             del self._abandoned_tasks[task]
 
-    def call_api(self, request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+    def call_api[T](self, request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
         """Run `request` with a client of the peer, and return its result.
 
         The request runs in its own thread, because the calling thread may already have a running event loop.
@@ -316,7 +315,7 @@ async def _withdraw(client: Client, document: dict[str, Any], task: str) -> None
     """
     try:
         await client.submit(document, task_id=task)
-    except (Halted, InvalidDocument, Refused):
+    except Halted, InvalidDocument, Refused:
         return
     await _revert(client, task)
 

@@ -59,7 +59,7 @@ def fork_server(test_paths: Sequence[str], folder: Path) -> Iterator[Callable[[R
             try:
                 connection.send((mutant, test_ids))
                 return _receive(connection)
-            except (EOFError, ConnectionError):
+            except EOFError, ConnectionError:
                 raise AssertionError(f"The tests could not be run:\n{output.read_text()[-4000:]}") from None
 
         def run_without_mutant(test_ids: Sequence[str] | None) -> list[Run]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raftchaos.cluster.messages.autopilot import RejoinBody, RejoinOutcome
 from raftchaos.cluster.messages.cluster import JoinBody
@@ -19,8 +19,6 @@ if TYPE_CHECKING:
 POLL_INTERVAL_SECONDS = 0.05
 CONNECT_TIMEOUT_SECONDS = 1.0
 
-T = TypeVar("T")
-
 
 class Settings(NamedTuple):
     """The subset of a peer's settings that `raftchaos.peer.lifecycle.join` reads."""
@@ -30,7 +28,7 @@ class Settings(NamedTuple):
     join: tuple[str, ...]
 
 
-async def _ask_random_peer(machine: Machine, handle: Callable[[PeerProcess], Awaitable[T]]) -> T:
+async def _ask_random_peer[T](machine: Machine, handle: Callable[[PeerProcess], Awaitable[T]]) -> T:
     """Run the handler of a request on a random other peer, and return its result or raise its error."""
     peers = [peer for peer in machine.cluster.peers() if peer.machine is not machine]
     if not peers:

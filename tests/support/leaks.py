@@ -45,7 +45,7 @@ def _release_test_objects(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
     """Fail the teardown of a test whose garbage contains something that was not closed."""
     if item.path.is_relative_to(SYSTEM_TESTS):
         return (yield)

@@ -105,7 +105,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown() -> Generator[None, None, None]:
+def pytest_runtest_teardown() -> Generator[None]:
     """Fail the teardown of a test that has tried to reach beyond loopback, even if it has handled the error."""
     yield
     if _refused_hosts is None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from msgspec.structs import astuple
@@ -12,10 +12,8 @@ from raftchaos.common.schema.reason import BaseReason, NameSample
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import ProxyFaultExposure
 
-ReasonT = TypeVar("ReasonT", bound=BaseReason)
 
-
-def reasons_of_type(container: object, reason_type: type[ReasonT]) -> Iterator[ReasonT]:
+def reasons_of_type[ReasonT: BaseReason](container: object, reason_type: type[ReasonT]) -> Iterator[ReasonT]:
     """Yield the reasons of a type in an explanation, a reason or a tuple of reasons, at any depth."""
     if isinstance(container, reason_type):
         yield container

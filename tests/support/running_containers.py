@@ -67,7 +67,7 @@ def request(network: netns.NetNamespace, address: str) -> Answer:
             netns.call_in(network, lambda: connection.request("GET", "/"))
             with connection.getresponse() as response:
                 return Answer(started_at, time.time() - started_at, response.status, response.read().decode())
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return Answer(started_at, time.time() - started_at, None, None)
 
 

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from typing import TypeVar
 
 import pytest
 
-_Case = TypeVar("_Case")
 
-
-def sweep(cases: Iterable[_Case], *, quick: Collection[_Case]) -> list[object]:
+def sweep[Case](cases: Iterable[Case], *, quick: Collection[Case]) -> list[object]:
     """Return the values for `pytest.mark.parametrize`, with the marker `simulation` on all but the quick cases.
 
     Args:

@@ -7,9 +7,6 @@ import contextlib
 import os
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 BLOCKING_TIMEOUT_SECONDS = 600.0
 """Long enough to import statsmodels with a fiftieth of a processor."""
@@ -43,7 +40,7 @@ async def connections_finish_closing() -> AsyncIterator[None]:
         await until(lambda: _tcp_sockets() <= initial_sockets, CLOSING_SECONDS)
 
 
-async def finish_closing_after(work: Awaitable[T]) -> T:
+async def finish_closing_after[T](work: Awaitable[T]) -> T:
     """Await `work` within `connections_finish_closing`; for tests that run an event loop of their own."""
     async with connections_finish_closing():
         return await work

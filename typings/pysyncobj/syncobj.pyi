@@ -1,18 +1,16 @@
 from collections.abc import Callable
 from types import ModuleType
-from typing import Any, TypeVar
+from typing import Any
 
 from pysyncobj.config import SyncObjConf
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
-_Method = TypeVar("_Method", bound=Callable[..., None])
-
 pickle: ModuleType
 createJournal: Callable[[Any], Any]
 monotonicTime: Callable[[], float]
 
-def replicated(method: _Method) -> _Method: ...
+def replicated[Method: Callable[..., None]](method: Method) -> Method: ...
 
 class SyncObjConsumer:
     def __init__(self) -> None: ...

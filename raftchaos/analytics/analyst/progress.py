@@ -28,6 +28,6 @@ class CpuProgress:
 def _cpu_seconds(pid: int) -> float:
     try:
         times = psutil.Process(pid).cpu_times()
-    except (psutil.Error, OSError):
+    except psutil.Error, OSError:
         return 0.0  # A process that cannot be inspected, or has exited, shows no progress.
     return times.user + times.system

@@ -16,7 +16,7 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from multiprocessing.connection import Connection  # noqa: TID251 - it only frames messages, and starts nothing
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from raftchaos.analytics.analyst.progress import CpuProgress
 from raftchaos.analytics.insights.metric_model import MetricModel, Subject, fit_all
@@ -34,8 +34,6 @@ _EXIT_TIMEOUT_SECONDS: Final = 5.0
 STALL_SECONDS: Final = 120.0
 """A call is stuck if its process has made no progress for this long."""
 _MAX_CALL_CPU_SECONDS: Final = 600.0  # This is many times what the slowest fit needs.
-
-Key = TypeVar("Key")
 
 
 class StatisticsProcess:
@@ -106,7 +104,7 @@ class StatisticsProcess:
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
-class Job(Generic[Key]):
+class Job[Key]:
     """An analysis for a `StatisticsPool`."""
 
     key: Key
@@ -117,7 +115,7 @@ class Job(Generic[Key]):
     """When nobody waits for the outcome any longer, in seconds since the host booted."""
 
 
-class StatisticsPool(Generic[Key]):
+class StatisticsPool[Key]:
     """Runs jobs without waiting for them, in processes that are started when needed and ended when idle.
 
     Jobs of one kind run one after another, so that slow forecasts never occupy all processes. The queue is bounded by
@@ -260,7 +258,7 @@ def _serve(connection: Connection) -> None:
                 log.exception("an analysis failed")
                 outcome = RaftchaosError(f"the analysis failed: {error!r}")
             connection.send(outcome)
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         return
 
 

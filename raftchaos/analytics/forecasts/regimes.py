@@ -45,7 +45,7 @@ def regime_start(values: Floats, excursions: Mask) -> int:
     min_length = np.clip(len(positions), 3 * SUSTAINED_READINGS, _MIN_REMAINING_READINGS)
     while len(positions) >= min_length:
         index = _best_split(positions.astype(np.float64), values[positions], SUSTAINED_READINGS)
-        if _is_break(values[positions[0] : positions[-1] + 1], positions[index] - positions[0]):
+        if _is_break(values[positions[0] : positions[-1] + 1], int(positions[index] - positions[0])):
             start = int(positions[index])
         # The search continues in any case, because several breaks can mask each other.
         positions = positions[index:]

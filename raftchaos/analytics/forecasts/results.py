@@ -64,7 +64,7 @@ def to_forecast(
         step_seconds=prediction.step,
         season_lengths=model.periods,
         model=model.name,
-        points=tuple(map(ForecastPoint, prediction.times.tolist(), *clipped)),
+        points=tuple(map(ForecastPoint, prediction.times.tolist(), *clipped, strict=False)),
         notes=notes,
         fit_errors={wording.order_name(order): reason for order, reason in model.failures.items()},
     )

@@ -94,7 +94,7 @@ class ShortWindow:
         # The noise of a healthy service may cross the limit, but rarely comes halfway to a large breach.
         is_better = excesses <= max(0.0, limit.excess((usual + breach_value) / 2))
         since_breach = is_better[np.argmin(is_better) :] if len(is_better) else is_better
-        return _ends_with_unlikely_run(since_breach) and excesses[-DECISIVE_SHORT_READINGS:].mean() <= 0
+        return _ends_with_unlikely_run(since_breach) and float(excesses[-DECISIVE_SHORT_READINGS:].mean()) <= 0
 
     def without_ended_breaches(self, limit: Limit, recent: Series, usual: float) -> Series:
         """Return the long readings with gaps in place of the breaches that have ended abruptly.

@@ -132,7 +132,7 @@ def measure(mounts: Sequence[Mount]) -> Usage | None:
                 if found_id and int(found_id[1]) != mount.id:
                     continue
                 blocks = os.fstatvfs(descriptor)
-        except (FileNotFoundError, NotADirectoryError, PermissionError):
+        except FileNotFoundError, NotADirectoryError, PermissionError:
             continue
         except OSError:
             return Usage(mount, size_bytes=0, percent=None)
@@ -184,7 +184,7 @@ class FileSystemSampler:
         try:
             mounts = parse_mounts(os.fsdecode(_MOUNT_TABLE.read_bytes()))
             by_device = local_file_systems(mounts, _disk_types(), self._own_device)
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             return FileSystemReadings({}, {})
         usages = most_important_first(self._measure_all(by_device), self._own_device)
         omitted = [_printable(usage.mount.path) for usage in usages[MAX_FILE_SYSTEMS:]]

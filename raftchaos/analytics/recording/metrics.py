@@ -197,7 +197,7 @@ def _gauge_reader(row: int) -> MetricReader:
         is_occupied = slots >= 0
         counts = np.where(is_occupied, ring.gauge_counts[row, safe_slots], 0).sum(axis=1)
         sums = np.where(is_occupied, ring.gauge_sums[row, safe_slots], 0.0).sum(axis=1)
-        return _divide_or_nan(sums, counts)
+        return _divide_or_nan(sums, counts.astype(np.float64))
 
     return values
 

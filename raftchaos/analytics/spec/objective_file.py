@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta
 
@@ -21,8 +21,6 @@ from raftchaos.common.schema.violations import InvalidValue, Violation
 from raftchaos.common.schema.yaml_loader import read_yaml
 from raftchaos.probes.catalog.base import FilePath, ProbeHeaders, SecretReference, Text, Url
 from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters, QueryValue
-
-ModelT = TypeVar("ModelT", bound=SpecModel)
 
 _NOT_RECORDED: Final = Constraint(
     lambda name: not is_recorded(name), "another name, since each peer records a metric of this one"
@@ -142,7 +140,7 @@ def read_objectives(text: str, file: str) -> list[Objective]:
     return [entry.resolve() for entry in read_model(ObjectiveFile, text, file).objectives]
 
 
-def read_model(model: type[ModelT], text: str, file: str) -> ModelT:
+def read_model[ModelT: SpecModel](model: type[ModelT], text: str, file: str) -> ModelT:
     """Return the only document in YAML text as an instance of `model`. Raises like `read_objectives`."""
     problems = Problems()
     documents = read_yaml(text, file, problems)
@@ -162,7 +160,7 @@ def validate_objectives(objectives: Sequence[Objective], source: str) -> None:
     _parse(ObjectiveFile, {"objectives": [_to_entry(objective) for objective in objectives]}, Origin(source))
 
 
-def _parse(model: type[ModelT], data: object, origin: Origin) -> ModelT:
+def _parse[ModelT: SpecModel](model: type[ModelT], data: object, origin: Origin) -> ModelT:
     problems = Problems()
     instance = parse_model(model, data, partial(problems.add, origin))
     problems.raise_if_any()

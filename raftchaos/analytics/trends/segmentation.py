@@ -241,7 +241,7 @@ class SegmentedRegression:
     def _penalties(self, kind: BreakKind) -> Floats:
         penalties = np.full(len(self._steps), _PENALTIES[kind])
         penalties[0] = _OVERALL_SLOPE_PENALTY
-        return penalties * math.log(len(penalties))
+        return np.asarray(penalties * math.log(len(penalties)))
 
     def _total_penalty(self, breaks: Sequence[Break]) -> float:
         return float(sum(self._penalties(kind)[position] for position, kind in breaks))
@@ -263,7 +263,8 @@ class SegmentedRegression:
 
     def _whiten(self, columns: Floats) -> Floats:
         """Return the whitened columns for each ρ, with the shape (number of ρ, n, columns)."""
-        return self._own[..., np.newaxis] * columns - self._previous[..., np.newaxis] * np.roll(columns, 1, axis=0)
+        previous_columns = np.roll(columns, 1, axis=0)
+        return np.asarray(self._own[..., np.newaxis] * columns - self._previous[..., np.newaxis] * previous_columns)
 
 
 def _design(steps: Floats, breaks: Sequence[Break], at: Floats) -> Floats:

@@ -246,7 +246,7 @@ def _fit_drift(increments: Floats, line_fit: _Fit) -> _Fit:
 def _change_points(readings: _Readings, line: SegmentedLine) -> tuple[ChangePoint, ...]:
     """Return the breaks of a line, each with the levels of the segments before and after it."""
     bounds = sorted({0, *(position for position, _ in line.breaks), len(readings.values)})
-    return tuple(map(functools.partial(_change_point, readings), bounds, bounds[1:], bounds[2:]))
+    return tuple(map(functools.partial(_change_point, readings), bounds, bounds[1:], bounds[2:], strict=False))
 
 
 def _change_point(readings: _Readings, begin: int, point: int, end: int) -> ChangePoint:
@@ -302,7 +302,7 @@ def _latest_change(readings: _Readings, regime: Regime, direction: TrendDirectio
 
 def _most_extreme_first(series: Series, outliers: Mask) -> list[wording.Outlier]:
     median = np.nanmedian(series.values[~outliers])
-    readings = map(wording.Outlier, series.times[outliers].tolist(), series.values[outliers].tolist())
+    readings = map(wording.Outlier, series.times[outliers].tolist(), series.values[outliers].tolist(), strict=False)
     return sorted(readings, key=lambda reading: -abs(reading.value - median))
 
 
@@ -371,7 +371,7 @@ def _permanent_shift(values: Floats, period: int) -> Floats:
     # the position with the larger difference between adjacent readings.
     jumps = np.nan_to_num(np.abs(np.diff(values, prepend=np.nan)))
     best_index = int(np.argmax(explained_squares / explained_squares.max() + jumps / max(jumps.max(), 1e-300) / 1_000))
-    return np.where(np.arange(count) >= best_index, heights[best_index], 0.0)
+    return np.where(np.arange(count) >= best_index, float(heights[best_index]), 0.0)
 
 
 def _resample_sparse(series: Series) -> Series:

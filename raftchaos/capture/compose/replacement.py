@@ -81,7 +81,7 @@ class Replacement:
     def model(self, sidecar: Json, image: str, additions: Additions, *, checks_health: bool) -> Json:
         """Return the Compose file, unescaped. `sidecar` has the image and the entry point of the sidecar."""
         user_model = self.project.model
-        copy = self._copy(additions) | {"image": image}
+        copy: Json = self._copy(additions) | {"image": image}
         if not checks_health:  # Its calls would take the faults that are meant for a request.
             copy["healthcheck"] = {"disable": True}
         volumes = {mount["source"] for mount in copy["volumes"] if mount["type"] == "volume" and "source" in mount}

@@ -354,9 +354,9 @@ async def _gather_responses(calls: Mapping[str, Coroutine[Any, Any, HaltResponse
     """Make the calls in parallel, and return the response of each peer that gave one. If none did, raise an error."""
     requests = [asyncio.create_task(call) for call in calls.values()]
     try:
-        for request in asyncio.as_completed(requests):
+        for next_response in asyncio.as_completed(requests):
             with suppress(RaftchaosError):
-                await request
+                await next_response
                 # Do not wait long for a hung peer.
                 await asyncio.wait(requests, timeout=HALT_GRACE_SECONDS)
                 break

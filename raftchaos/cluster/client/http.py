@@ -12,7 +12,7 @@ import ssl
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raftchaos.common.errors import TooLarge
 from raftchaos.common.network.address import parse_address
@@ -24,8 +24,6 @@ from raftchaos.common.network.blocking_http import (
 )
 from raftchaos.common.system import portability
 from raftchaos.common.system.threads import DedicatedThread
-
-T = TypeVar("T")
 
 NOT_A_PEER_HINT: Final = "is this the API address of a raftchaos peer?"
 # The delay before the next address of a host name is tried in parallel (RFC 8305).
@@ -112,7 +110,7 @@ class PeerConnection:
         self.headers = {name.lower(): value for name, value in response.getheaders()}
         return response.status
 
-    async def body(self) -> AsyncGenerator[bytes, None]:
+    async def body(self) -> AsyncGenerator[bytes]:
         """Yield the response body as it arrives. Raise IncompleteResponseError if it ends early."""
         while chunk := await self._transfer(self._http.read_chunk):
             yield chunk
@@ -126,7 +124,7 @@ class PeerConnection:
         """
         return await self._transfer(self._http.read_body, max_bytes)
 
-    async def _transfer(self, function: Callable[..., T], *arguments: Any) -> T:
+    async def _transfer[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Run a blocking part of a request in a thread, and translate its errors."""
         try:
             return await self._run_in_thread(function, *arguments)
@@ -155,7 +153,7 @@ class PeerConnection:
         with self._http_lock:  # After the shutdown, the thread's call returns promptly and frees the lock.
             self._http.close()
 
-    async def _run_in_thread(self, function: Callable[..., T], *arguments: Any) -> T:
+    async def _run_in_thread[T](self, function: Callable[..., T], *arguments: Any) -> T:
         def call_with_lock() -> T:
             with self._http_lock:
                 return function(*arguments)

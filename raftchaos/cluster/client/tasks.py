@@ -251,7 +251,7 @@ class TaskCalls(ClientBase):
             async for _ in events:
                 changed.set()
 
-    async def watch(self, task: str, *, after: str | None = None) -> AsyncGenerator[Json, None]:
+    async def watch(self, task: str, *, after: str | None = None) -> AsyncGenerator[Json]:
         """Yield the events of a task until it has ended.
 
         An event of type `gap` means that some events were lost. Call `self.task()` to get the current state.
@@ -281,7 +281,7 @@ class TaskCalls(ClientBase):
                 if event["type"] == "taskStatus" and event["data"].get("to") in FINAL_TASK_STATUSES:
                     return
 
-    async def events(self, *, task: str | None = None, after: str | None = None) -> AsyncGenerator[Json, None]:
+    async def events(self, *, task: str | None = None, after: str | None = None) -> AsyncGenerator[Json]:
         """Yield the events of the cluster, or of one task, indefinitely.
 
         If the stream breaks, it resumes at another peer.
@@ -294,9 +294,7 @@ class TaskCalls(ClientBase):
                 if message.event:
                     yield json.loads(message.data)
 
-    async def messages(
-        self, *, task: str | None = None, after: str | None = None
-    ) -> AsyncGenerator[ServerSentEvent, None]:
+    async def messages(self, *, task: str | None = None, after: str | None = None) -> AsyncGenerator[ServerSentEvent]:
         """Yield the same stream as `events`, as undecoded server-sent events.
 
         A message without an event type is a heartbeat, which carries only the current position of the stream.

@@ -229,7 +229,7 @@ class Transport:
         """Add peers to fail over to."""
         self.peers = list(dict.fromkeys([*self.peers, *peers]))
 
-    async def stream(self, task: str | None, after: str | None) -> AsyncGenerator[ServerSentEvent, None]:
+    async def stream(self, task: str | None, after: str | None) -> AsyncGenerator[ServerSentEvent]:
         """Yield the server-sent events of one connection to the preferred peer.
 
         The response must start within `ATTEMPT_TIMEOUT_SECONDS`, which limits the time lost to a frozen peer. Each

@@ -76,7 +76,7 @@ class MembershipChanges:
     async def _wait_until_applied(self, term: int, index: int) -> None:
         try:
             await self._wait_as_leader(term, lambda: self._state.library.applied_index >= index)
-        except (Conflict, NoQuorum):
+        except Conflict, NoQuorum:
             raise OutcomeUnknown(
                 "this peer stopped leading during the membership change",
                 hint="see `raftchaos node list`, then try again",

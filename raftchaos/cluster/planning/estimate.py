@@ -68,7 +68,7 @@ def estimate_progress(task: Task, runs: Iterable[Run], now_ms: int) -> ProgressE
     if task.targets:
         iteration_fraction = min(completed_weight / sum(weights), 1.0)
         fraction = (completed_iterations + iteration_fraction) / task.iterations
-    return ProgressEstimate(fraction, tuple(map(step_status, slot_states_by_step, slot_counts)))
+    return ProgressEstimate(fraction, tuple(map(step_status, slot_states_by_step, slot_counts, strict=False)))
 
 
 def step_status(states: Sequence[SlotState], slot_count: int) -> StepStatus:

@@ -12,7 +12,7 @@ turns a reason into a sentence, because peers that run different releases might 
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -29,8 +29,6 @@ _MIN_STRING_BYTES: Final = limits.MAX_NAME_LENGTH
 """Strings are never truncated below this size, so that the names of probes, steps and nodes stay intact."""
 _STRING_LIMIT_STEP_BYTES: Final = 32
 """The number of bytes by which `_fit` lowers the maximum string size on each attempt."""
-
-OptionalReason = TypeVar("OptionalReason", bound=AnyReason | None)
 
 
 def abridge_explanation(explanation: Explanation, max_bytes: int = limits.MAX_TASK_REASONS_BYTES) -> Explanation:
@@ -67,7 +65,7 @@ def abridge_switch(outcome: SwitchOutcome) -> SwitchOutcome:
     return replace(outcome, evidence=_fit(outcome.evidence, limits.MAX_SERVICE_REASON_BYTES))
 
 
-def _fit(reason: OptionalReason, max_bytes: int) -> OptionalReason | Abridged:
+def _fit[OptionalReason: AnyReason | None](reason: OptionalReason, max_bytes: int) -> OptionalReason | Abridged:
     """Truncate the reason's strings just enough to fit it into `max_bytes`. If that fails, return an `Abridged`."""
     if reason is None or len(pack(reason)) <= max_bytes:
         return reason

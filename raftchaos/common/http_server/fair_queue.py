@@ -14,14 +14,11 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Hashable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from raftchaos.common.errors import Busy
 from raftchaos.common.system.threads import ComputeThread
-
-Slot = TypeVar("Slot")
-T = TypeVar("T")
 
 _CPU_SHARE: Final = 0.2
 """The fraction of the main thread's time that all read-only callers may use together."""
@@ -31,7 +28,7 @@ _BURST_SECONDS: Final = 0.5  # Callers may use this much CPU time in a burst bef
 _MAX_DEBT_SECONDS: Final = 2.5
 
 
-class SingleFlight(Generic[T]):
+class SingleFlight[T]:
     """A wrapper that lets concurrent callers share one read of the machine's state (request coalescing).
 
     Reverting a fault needs the same system tools as reading the state, so it may have to wait for reads. Only one read
@@ -58,7 +55,7 @@ class SingleFlight(Generic[T]):
             return result
 
 
-def eviction_order(owners: Mapping[Slot, Hashable]) -> list[Slot]:
+def eviction_order[Slot](owners: Mapping[Slot, Hashable]) -> list[Slot]:
     """Return slots in the order in which to evict them.
 
     Each eviction takes the least recently used slot of the owner that has the most slots at that point.
@@ -128,7 +125,7 @@ class SlotPool:
                 return
         raise _busy_error(capacity)
 
-    async def run(self, capacity: int, claimant: tuple[bool, str], coroutine: Coroutine[Any, Any, T]) -> T:
+    async def run[T](self, capacity: int, claimant: tuple[bool, str], coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine while holding a slot. Raises Busy if no slot is available or the slot is preempted."""
         task = asyncio.ensure_future(coroutine)
         try:
@@ -162,13 +159,13 @@ class CpuBudget:
         self._debt_seconds = 0.0
         self._updated_at = time.monotonic()
 
-    async def run(self, caller: str, awaitable: Awaitable[T]) -> T:
+    async def run[T](self, caller: str, awaitable: Awaitable[T]) -> T:
         """Wait for the caller's turn, then await the awaitable and charge its CPU time to the budget."""
         async with self._caller_locks.setdefault(caller, asyncio.Lock()), self._queue:
             await self._wait_for_budget()
         return await _MeteredAwaitable(awaitable, self)
 
-    async def run_in_thread(self, claimant: tuple[bool, str], function: Callable[..., T], *arguments: Any) -> T:
+    async def run_in_thread[T](self, claimant: tuple[bool, str], function: Callable[..., T], *arguments: Any) -> T:
         """Run a slow function in this budget's thread, and charge its CPU time to the budget.
 
         Each caller may run one function at a time, and privileged callers do not wait for the budget. All callers share
@@ -210,7 +207,7 @@ class CpuBudget:
         return self._debt_seconds
 
 
-class _MeteredAwaitable(Generic[T]):
+class _MeteredAwaitable[T]:
     """A wrapper that charges the CPU time of each step of an awaitable to a budget."""
 
     def __init__(self, inner: Awaitable[T], budget: CpuBudget) -> None:

@@ -35,7 +35,7 @@ async def problem_middleware(request: web.Request, handler: Handler) -> web.Stre
         return problem_response(error)
     except web.HTTPException as error:
         return _http_exception_response(request, error)
-    except (ConnectionResetError, TimeoutError):
+    except ConnectionResetError, TimeoutError:
         raise
     except Exception:
         # This is a bug. The traceback goes to the log, and the caller gets no internal details.

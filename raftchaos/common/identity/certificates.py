@@ -117,7 +117,7 @@ def check_chain(
     try:
         leaf.verify_directly_issued_by(issuers[0])
         alt_names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (ValueError, TypeError, InvalidSignature, x509.ExtensionNotFound):
+    except ValueError, TypeError, InvalidSignature, x509.ExtensionNotFound:
         raise Refused("the certificate was not signed by its CA, or has no subject") from None
     subject_uris = [
         uri for uri in alt_names.get_values_for_type(x509.UniformResourceIdentifier) if uri.startswith(SCHEME)

@@ -170,7 +170,7 @@ def verify_join_proof(
 
     try:
         Ed25519PublicKey.from_public_bytes(public_key).verify(proof, _signed_message(server_certificate, request))
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

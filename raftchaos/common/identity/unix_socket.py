@@ -104,7 +104,7 @@ def is_listening(socket_path: Path) -> bool:
         try:
             with short_socket_path(socket_path) as name:
                 probe.connect(name)
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             return False
         except OSError:  # For example, BlockingIOError means that the backlog is full.
             return True
@@ -261,7 +261,7 @@ def _descriptions() -> Iterator[tuple[Path, _Description]]:
         for file in folder.glob(f"*{_DESCRIPTION_SUFFIX}"):
             try:
                 description = unpack(file.read_bytes(), _Description)
-            except (FileNotFoundError, ValueError):  # The peer is just stopping or starting.
+            except FileNotFoundError, ValueError:  # The peer is just stopping or starting.
                 continue
             yield file.with_suffix(".sock"), description
 

@@ -169,7 +169,7 @@ def error_from_response(status: int, data: bytes) -> ApiServerFailed:
         details = failure.get("details") or {}
         resource_name = str(details.get("name", ""))
         causes = tuple(str(cause.get("message", "")) for cause in details.get("causes") or ())
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         return ApiServerFailed(f"the API server: HTTP status {status}", status)
     return ApiServerFailed(f"the API server: {message}", status, causes=causes, resource_name=resource_name)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -11,8 +11,6 @@ from raftchaos.common.errors import DiskFull, HostEnvironmentError, UnsupportedF
 from raftchaos.common.records.formats import DATA_DIRECTORY_FILES, MAX_HEADER_BYTES, Format
 from raftchaos.common.records.record import unpack
 from raftchaos.common.system.files import corruption_error, read_regular_file, replace_from_reserve, write_atomically
-
-T = TypeVar("T")
 
 _IDENTITY_HEADER_OF_0_3_0: Final = b"raftchaos data-directory 15\n"
 
@@ -39,7 +37,7 @@ def write_record(path: Path, file_format: Format, value: Any, *, reserve: Path |
             raise disk_full from error
 
 
-def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | None:
+def read_record[T](path: Path, file_format: Format, value_type: type[T]) -> T | None:
     """Return the value that `write_record` wrote, or None if the file does not exist.
 
     Raises:

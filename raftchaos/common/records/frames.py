@@ -7,12 +7,9 @@ Each message is a *record* (a typed msgspec struct), sent in one length-prefixed
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from raftchaos.common.records.record import Record, pack, unpack
 from raftchaos.common.records.wire import FrameDecoder, FrameError, frame
-
-T = TypeVar("T")
 
 
 def encode_frame(message: Record) -> bytes:
@@ -20,7 +17,9 @@ def encode_frame(message: Record) -> bytes:
     return frame(pack(message))
 
 
-def frame_receiver(message_type: type[T], on_message: Callable[[T], None], max_bytes: int) -> Callable[[bytes], None]:
+def frame_receiver[T](
+    message_type: type[T], on_message: Callable[[T], None], max_bytes: int
+) -> Callable[[bytes], None]:
     """Return a function that consumes a byte stream and calls `on_message` for each complete message.
 
     The returned function raises `FrameError` if a message is not a valid `message_type` or exceeds `max_bytes`.

@@ -7,7 +7,7 @@ an error, so later code never parses or validates the data again.
 from __future__ import annotations
 
 import math
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Meta
@@ -20,7 +20,6 @@ Integer = Annotated[int, Meta(ge=-MAX_INT64 - 1, le=MAX_INT64)]
 Count = Annotated[int, Meta(ge=0, le=MAX_INT64)]
 Finite = Annotated[float, Meta(ge=-_MAX_FLOAT, le=_MAX_FLOAT)]
 
-T = TypeVar("T")
 
 Text = Annotated[str, Meta(max_length=4 * 1024)]
 Texts = Annotated[tuple[Text, ...], Meta(max_length=1_000)]
@@ -49,7 +48,7 @@ def pack(value: Any) -> bytes:
     return _encode(value)
 
 
-def unpack(data: bytes | msgspec.Raw, value_type: type[T]) -> T:
+def unpack[T](data: bytes | msgspec.Raw, value_type: type[T]) -> T:
     """Decode and validate the output of `pack`. Raises `ValueError`, which says what is invalid and where."""
     try:
         return msgspec.msgpack.decode(data, type=value_type)
@@ -62,7 +61,7 @@ def to_plain(value: Any) -> Any:
     return msgspec.to_builtins(value)
 
 
-def from_plain(value: Any, value_type: type[T]) -> T:
+def from_plain[T](value: Any, value_type: type[T]) -> T:
     """Convert the output of `to_plain` back to a record. Raises `ValueError`, which says what is invalid and where."""
     return msgspec.convert(value, value_type)
 

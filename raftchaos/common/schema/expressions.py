@@ -116,7 +116,7 @@ def _compile(expression: str) -> _CompiledExpression:
         raise ExpressionError(
             f"an invalid expression ({error.message})", InvalidExpression(_SYNTAX_DESCRIPTION)
         ) from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise ExpressionError("an invalid expression", InvalidExpression(_SYNTAX_DESCRIPTION)) from None
 
 

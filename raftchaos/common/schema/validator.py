@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import UnionType
-from typing import Annotated, Any, Final, Literal, Protocol, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Final, Literal, Protocol, Union, get_args, get_origin
 
 from msgspec import Meta
 
@@ -40,8 +40,6 @@ from raftchaos.common.schema.violations import (
     WrongType,
 )
 
-ModelT = TypeVar("ModelT", bound=SpecModel)
-
 _SCALAR_DESCRIPTIONS: Final = {str: "text", bool: "true or false", int: "a whole number", float: "a number"}
 _UNITS_BY_SUFFIX: Final = {"Ms": ("milliseconds", "ms"), "Seconds": ("seconds", "s")}
 """The name and symbol of a field's unit, by the suffix of the field's name."""
@@ -64,7 +62,9 @@ class _InvalidValueError(Exception):
     """A value, or something inside it, is invalid. The problem has already been reported."""
 
 
-def parse_model(model_class: type[ModelT], data: object, report: ProblemReporter, path: Path = ()) -> ModelT | None:
+def parse_model[ModelT: SpecModel](
+    model_class: type[ModelT], data: object, report: ProblemReporter, path: Path = ()
+) -> ModelT | None:
     """Build a model from plain data, or report all problems and return None.
 
     Validation is strict: "5" is not a number, 1 is not a boolean, and unknown fields are errors.
@@ -82,7 +82,7 @@ def parse_model(model_class: type[ModelT], data: object, report: ProblemReporter
     return model
 
 
-def parse_model_or_raise(model_class: type[ModelT], data: object) -> ModelT:
+def parse_model_or_raise[ModelT: SpecModel](model_class: type[ModelT], data: object) -> ModelT:
     """Build a model from data that does not come from a file.
 
     Raises:

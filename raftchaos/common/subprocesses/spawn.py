@@ -159,7 +159,7 @@ def is_replaceable_by_others(path: Path, private_gid: int | None = None) -> bool
                 remaining_parts.extend(reversed(current.readlink().parts))
             else:
                 resolved = current
-    except (OSError, ValueError):  # The path is missing, unreadable or invalid.
+    except OSError, ValueError:  # The path is missing, unreadable or invalid.
         return True
     return False
 

@@ -169,7 +169,7 @@ def backup_path(file: Path) -> Path:
 def _read_if_present(file: Path) -> str | None:
     try:
         return file.read_text(encoding="utf-8", errors="replace")
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         raise HostEnvironmentError(f"cannot read {file}: {error.strerror}") from error

@@ -267,7 +267,7 @@ def inspect_process(pid: int) -> ProcessInfo | None:
                 name=process.name(),
                 cpu_ticks=round((cpu_times.user + cpu_times.system) * _TICKS_PER_SECOND),
             )
-    except (psutil.Error, ProcessLookupError, PermissionError):
+    except psutil.Error, ProcessLookupError, PermissionError:
         return None
 
 

@@ -16,13 +16,10 @@ from _thread import start_new_thread
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from raftchaos.common import limits
 
-T = TypeVar("T")
-
-A = TypeVar("A")
 _FAULT_THREAD_POOL: Final = ThreadPoolExecutor(limits.MAX_RUN_ACTIONS, "faults")
 """The thread pool for injecting and reverting faults.
 
@@ -52,7 +49,7 @@ class ComputeThread:
     def __init__(self, name: str) -> None:
         self._executor = ThreadPoolExecutor(1, name)
 
-    async def run(self, function: Callable[..., T], *arguments: Any) -> T:
+    async def run[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Return the result of a function. If the caller is cancelled, a call that has begun still runs to its end."""
         return await asyncio.get_running_loop().run_in_executor(self._executor, function, *arguments)
 
@@ -79,7 +76,7 @@ class DedicatedThread:
             raise OSError(f"{self._description}, started by an earlier attempt, has not finished")
         self.busy = True
 
-    async def run(self, function: Callable[..., T], *arguments: Any) -> T:
+    async def run[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function in a new thread and return its result. Raises OSError if an earlier call is still running."""
         self.mark_busy()
         loop = asyncio.get_running_loop()
@@ -92,7 +89,7 @@ class DedicatedThread:
             raise OSError(str(error)) from None
         return await future
 
-    def _call_in_thread(
+    def _call_in_thread[T](
         self,
         loop: asyncio.AbstractEventLoop,
         future: asyncio.Future[T],
@@ -114,7 +111,7 @@ class DedicatedThread:
             loop.call_soon_threadsafe(resolve_unless_cancelled)
 
 
-async def shielded(future: asyncio.Future[T]) -> T:
+async def shielded[T](future: asyncio.Future[T]) -> T:
     """Await a future like `asyncio.shield`, but log nothing if the future fails after the caller was cancelled."""
     future.add_done_callback(_mark_exception_retrieved)
     return await asyncio.shield(future)
@@ -125,7 +122,7 @@ def _mark_exception_retrieved(future: asyncio.Future[Any]) -> None:
         future.exception()
 
 
-async def run_blocking(function: Callable[..., T], *arguments: Any) -> T:
+async def run_blocking[T](function: Callable[..., T], *arguments: Any) -> T:
     """Run a function in the thread pool for injecting and reverting faults.
 
     If the caller is cancelled, `CancelledError` is raised only after the function has returned. The caller therefore
@@ -139,7 +136,7 @@ async def run_blocking(function: Callable[..., T], *arguments: Any) -> T:
         raise
 
 
-class Batcher(Generic[A, T]):
+class Batcher[A, T]:
     """A batcher for blocking work that costs about the same for many items as for one.
 
     Items that arrive while a batch is running form the next batch.

@@ -32,7 +32,7 @@ def _load_time_zone(name: str) -> tzinfo:
 def _is_time_zone(name: str) -> bool:
     try:
         _load_time_zone(name)
-    except (KeyError, OSError, ValueError):
+    except KeyError, OSError, ValueError:
         return False
     return True
 

@@ -39,7 +39,7 @@ def read_socket_paths(namespace: netns.NetNamespace) -> dict[int, str]:
     request = _UNIX_DIAG_REQ.pack(socket.AF_UNIX, _ALL_STATES, _UDIAG_SHOW_NAME | _UDIAG_SHOW_PEER)
     try:
         replies = netns.call_in(namespace, lambda: sock_diag.dump(request))
-    except (netns.CommandError, netns.NamespaceGoneError):
+    except netns.CommandError, netns.NamespaceGoneError:
         return {}
     paths = {}
     for reply in replies:

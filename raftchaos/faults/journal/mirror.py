@@ -83,7 +83,7 @@ class JournalMirror:
     def _files(self) -> list[Path]:
         try:
             directory = self._directory
-        except (OSError, HostEnvironmentError):  # `add` has had no place to write to either.
+        except OSError, HostEnvironmentError:  # `add` has had no place to write to either.
             return []
         try:
             return sorted(directory.iterdir())

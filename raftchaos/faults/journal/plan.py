@@ -303,7 +303,7 @@ def _connect(path: str) -> socket.socket | None:
         try:
             with short_socket_path(Path(path)) as name:
                 connection.connect(name)
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             return None
         stack.pop_all()
         return connection

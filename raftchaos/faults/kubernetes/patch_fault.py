@@ -13,7 +13,7 @@ import time
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from raftchaos.common.errors import ApiServerFailed, InjectionFailed, NotFound
 from raftchaos.common.hints import InspectWith
@@ -27,7 +27,6 @@ from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import process_tree
 
-P = TypeVar("P", bound=Parameters)
 ValuesByPointer = Mapping[str, Any]
 """The values of a resource's fields by JSON pointer. None stands for an absent field."""
 
@@ -58,7 +57,7 @@ class ResourceChange:
         ]
 
 
-class PatchFault(CatalogFault[P], Generic[P]):
+class PatchFault[P: Parameters](CatalogFault[P]):
     """A fault that patches resources. Subclasses implement `plan_changes`."""
 
     ends_targets = True

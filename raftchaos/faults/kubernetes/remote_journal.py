@@ -181,7 +181,7 @@ def parse_undo_step(config_map: Any) -> dict[str, Any]:
             )
         ):
             return {"path": path, "name": step["name"], "patch": patch}
-    except (KeyError, TypeError, AttributeError, ValueError):
+    except KeyError, TypeError, AttributeError, ValueError:
         pass
     raise ValueError("the ConfigMap does not hold a valid undo step; inspect it, and delete it if it is not needed")
 

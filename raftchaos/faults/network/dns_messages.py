@@ -63,7 +63,7 @@ def decode_response(message: bytes) -> DnsResponse | None:
                 records.append(AddressRecord(ip_address(packed_address), ttl_seconds, offset))
             offset += length
         return DnsResponse(response_id, b".".join(labels).decode("ascii").lower(), tuple(records))
-    except (struct.error, IndexError, ValueError):
+    except struct.error, IndexError, ValueError:
         return None
 
 

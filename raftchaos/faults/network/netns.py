@@ -21,11 +21,9 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from raftchaos.common.subprocesses import spawn
-
-T = TypeVar("T")
 
 NAMED_NAMESPACES_DIR: Final = "/run/netns"
 """The directory in which `ip netns` keeps named namespaces."""
@@ -138,7 +136,7 @@ def run(namespace: NetNamespace, command: Sequence[str], text: str = "", fds: Se
     return call_in(namespace, lambda: _run_command(argv, text, fds))
 
 
-def call_in(namespace: NetNamespace, function: Callable[[], T]) -> T:
+def call_in[T](namespace: NetNamespace, function: Callable[[], T]) -> T:
     """Call a function in a namespace and return its result.
 
     For any namespace other than that of the current process, the call runs in a new thread that enters the namespace.
@@ -149,7 +147,7 @@ def call_in(namespace: NetNamespace, function: Callable[[], T]) -> T:
     return function() if namespace.is_own else _call_in_new_thread(partial(enter, namespace), function)
 
 
-def call_in_empty_namespace(function: Callable[[], T]) -> T:
+def call_in_empty_namespace[T](function: Callable[[], T]) -> T:
     """Call a function in a new network namespace that exists only during the call.
 
     Raises `CommandError` if the namespace cannot be created. Exceptions from the function are propagated.
@@ -157,7 +155,7 @@ def call_in_empty_namespace(function: Callable[[], T]) -> T:
     return _call_in_new_thread(_unshare_network, function)
 
 
-def _call_in_new_thread(switch_namespace: Callable[[], None], function: Callable[[], T]) -> T:
+def _call_in_new_thread[T](switch_namespace: Callable[[], None], function: Callable[[], T]) -> T:
     future: Future[T] = Future()
 
     def work() -> None:
@@ -251,7 +249,7 @@ def _namespace_paths() -> Iterator[str]:
 def _stat_namespace(path: str) -> os.stat_result:
     try:
         return os.stat(path)
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         raise NamespaceGoneError(f"found no network namespace {path}") from None
 
 

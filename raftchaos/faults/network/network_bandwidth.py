@@ -59,7 +59,7 @@ class NetworkBandwidth(TcFault[NetworkBandwidthParameters]):
         """Return how often the limit has delayed packets ("overlimits" in `tc`), or 0 if the count cannot be read."""
         try:
             return tc.count_overlimits(location.namespace, location.interface, self._handle)
-        except (CommandError, NamespaceGoneError):
+        except CommandError, NamespaceGoneError:
             return 0
 
     def install_classes(self, namespace: NetNamespace, interface: str, parameters: NetworkBandwidthParameters) -> None:

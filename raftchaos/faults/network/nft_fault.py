@@ -21,7 +21,6 @@ from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Generic, TypeVar
 
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused, RevertFailed, TargetNoLongerExists
 from raftchaos.common.schema.fault_type import FaultType
@@ -50,11 +49,6 @@ from raftchaos.faults.selection.model import Selection, Traffic
 from raftchaos.faults.selection.wording import describe_traffic
 from raftchaos.faults.spec.network_parameters import NamespaceParameters, NetworkParameters, port_range
 from raftchaos.faults.spec.safeguards import SELF_HARM
-
-P = TypeVar("P", bound=NamespaceParameters)
-T = TypeVar("T")
-
-NetworkParametersT = TypeVar("NetworkParametersT", bound=NetworkParameters)
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +100,7 @@ class NetworkInjection:
     """Keeps the follower's changes from being lost while the rules are installed."""
 
 
-class NftFault(CatalogFault[P], Generic[P]):
+class NftFault[P: NamespaceParameters](CatalogFault[P]):
     """A fault made of nftables rules. Subclasses define which packets match and what happens to them."""
 
     # The kernel deactivates the rules when the lease ends, so `renew` must be called.
@@ -195,7 +189,7 @@ class NftFault(CatalogFault[P], Generic[P]):
         injection.is_installed = True
 
     @staticmethod
-    async def call_in_namespace(injection: NetworkInjection, function: Callable[[], T]) -> T:
+    async def call_in_namespace[T](injection: NetworkInjection, function: Callable[[], T]) -> T:
         """Run a blocking function in the injection's namespace. Raises `TargetNoLongerExists` or `InjectionFailed`."""
         try:
             return await run_blocking(netns.call_in, injection.location.namespace, function)
@@ -462,7 +456,7 @@ class NftFault(CatalogFault[P], Generic[P]):
             return {"affected": 0}
         try:
             current = await run_blocking(undo.read_effect, injection.location.namespace, self._table, injection.name)
-        except (CommandError, NamespaceGoneError):
+        except CommandError, NamespaceGoneError:
             current = {"affected": 0}
         total = dict(injection.effect)
         counters.add(total, current)
@@ -562,7 +556,7 @@ def _remaining_lease_seconds(lease_end: float) -> float:
     return seconds
 
 
-class PacketFilterFault(NftFault[NetworkParametersT], Generic[NetworkParametersT]):
+class PacketFilterFault[NetworkParametersT: NetworkParameters](NftFault[NetworkParametersT]):
     """A fault that only drops or rejects packets. Its target is `network:<description of the matched packets>`."""
 
     def __init__(

@@ -12,7 +12,6 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Generic, TypeVar
 
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused, TargetNoLongerExists
 from raftchaos.common.schema.fault_type import FaultType
@@ -27,10 +26,8 @@ from raftchaos.faults.network.tc import ForeignQdiscError
 from raftchaos.faults.selection.model import Traffic
 from raftchaos.faults.spec.network_parameters import NetworkParameters
 
-P = TypeVar("P", bound=NetworkParameters)
 
-
-class TcFault(NftFault[P], Generic[P]):
+class TcFault[P: NetworkParameters](NftFault[P]):
     """A fault that shapes traffic on network interfaces.
 
     Its targets have the form `interface:<name>`. If the parameters specify an interface, that is the only target.
@@ -155,7 +152,7 @@ class TcFault(NftFault[P], Generic[P]):
             return tc.read_classes(location.namespace, location.interface, self._handle) is not None
         except ForeignQdiscError:
             return False
-        except (CommandError, NamespaceGoneError):
+        except CommandError, NamespaceGoneError:
             return True
 
     def _needs_qdisc(self, parameters: P) -> bool:

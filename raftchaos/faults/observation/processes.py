@@ -68,7 +68,7 @@ class ExitStatuses:
                 event_type, pid, wait_status = _EVENT.unpack(self._socket.recv(_EVENT.size))
             except BlockingIOError:
                 break
-            except (OSError, struct.error):  # Events were lost, or this one is of another kind.
+            except OSError, struct.error:  # Events were lost, or this one is of another kind.
                 continue
             if event_type == _PROC_EVENT_EXIT:
                 with contextlib.suppress(ValueError, OverflowError):

@@ -91,7 +91,7 @@ def parse_counters(output: str) -> dict[str, int]:
     """Parse the counters in the last line of `revert`'s output. `affected` defaults to 0."""
     try:
         parsed = json.loads(output.strip().splitlines()[-1])
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return {"affected": 0}
     if not isinstance(parsed, dict):
         return {"affected": 0}

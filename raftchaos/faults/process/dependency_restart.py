@@ -81,7 +81,7 @@ def _engine_of(name: str, container_ids: Sequence[str]) -> str:
         try:
             is_temporary = any(is_removed_when_stopped(socket_path, container_id) for container_id in container_ids)
             version = read_engine_version(socket_path)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         if is_temporary:
             # A systemd unit or a script usually waits for such a container, and cleans up as soon as it stops.

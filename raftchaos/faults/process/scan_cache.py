@@ -10,17 +10,15 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
-from typing import Generic, NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import NamedTuple
 
 
-class _ScanResult(NamedTuple, Generic[T]):
+class _ScanResult[T](NamedTuple):
     started_at_ns: int
     value: T
 
 
-class SharedScan(Generic[T]):
+class SharedScan[T]:
     """A callable that runs one scan for all waiting threads.
 
     A caller never receives the result of a scan that started before its call.

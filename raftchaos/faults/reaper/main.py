@@ -396,7 +396,7 @@ def read_pid_file(path: Path) -> tuple[int, int]:
     try:
         pid, start = path.read_text().split()
         return int(pid), int(start)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0, 0
 
 

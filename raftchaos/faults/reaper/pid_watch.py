@@ -52,7 +52,7 @@ def read_stat(pid: int) -> ProcessStat | None:
         return None if process is None else ProcessStat(pid, flags=0, has_pending_sigkill=False, **process._asdict())
     try:
         text = Path(f"/proc/{pid}/stat").read_text(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     head, _, tail = text.rpartition(")")
     fields = tail.split()

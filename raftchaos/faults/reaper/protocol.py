@@ -83,7 +83,7 @@ class ControlSocket:
             while (body := decoder.next_frame()) is not None:
                 message = decode(body)
                 client.sendall(encode({"id": message.get("id"), **self._handle(message)}))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._disconnect(client)
 
     def _disconnect(self, client: socket.socket) -> None:

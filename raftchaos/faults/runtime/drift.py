@@ -164,5 +164,5 @@ async def _current_effect(injection: Injection) -> dict[str, int]:
     try:
         async with asyncio.timeout(limits.OBSERVE_TIMEOUT):
             return await injection.current_effect()
-    except (RaftchaosError, TimeoutError):
+    except RaftchaosError, TimeoutError:
         return dict(injection.past_effect)

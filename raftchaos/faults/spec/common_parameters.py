@@ -9,13 +9,11 @@ the same values from the same log entry.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from msgspec import Struct, ValidationError, convert
 
 from raftchaos.common.schema.fault_type import Every, Pulse
-
-T = TypeVar("T")
 
 
 def is_address(dependency: str) -> bool:
@@ -70,7 +68,7 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
         )
 
 
-def _decode_optional(value: object, expected_type: type[T]) -> T | None:
+def _decode_optional[T](value: object, expected_type: type[T]) -> T | None:
     """Convert a value to `expected_type`, or return None if it is absent or has another type.
 
     A value of another type is not an error, because a plug-in might use the same parameter name for something else.

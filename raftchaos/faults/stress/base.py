@@ -21,7 +21,7 @@ from abc import abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused
 from raftchaos.common.schema.fault_type import FaultType, Parameters
@@ -37,7 +37,6 @@ from raftchaos.faults.stress import cgroups, process_tree, progress_file, undo
 
 _GRACE_PERIOD_SECONDS: Final = 0.6  # A worker that takes longer to stop is killed.
 
-P = TypeVar("P", bound=Parameters)
 _POLL_INTERVAL_SECONDS: Final = 0.02
 _IDENTITY_FILE: Final = "what"
 """The file in an injection's folder that holds its fault type, key and target."""
@@ -75,7 +74,7 @@ def resource_target(resource_name: str, pod: Pod | None) -> str:
     return resource_name if pod is None else selector.make_target_name(resource_name, f"pod={pod}")
 
 
-class StressorFault(CatalogFault[P], Generic[P]):
+class StressorFault[P: Parameters](CatalogFault[P]):
     """A fault that runs a stressor. Subclasses define the targets, and the stressor's parameters and files."""
 
     # The worker exits by itself when the lease expires, so it needs each renewal.

@@ -90,7 +90,7 @@ def read_integer(path: Path) -> int | None:
     """Return the integer in a file, or None if the file is missing or holds something else, such as "max"."""
     try:
         return int(path.read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

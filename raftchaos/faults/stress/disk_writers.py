@@ -84,7 +84,7 @@ def _search(path: str, device: str) -> _Search:
         try:
             for written_device in _devices_open_for_writing(pid, deadline):
                 pids_by_device[written_device].add(pid)
-        except (PermissionError, TimeoutError):
+        except PermissionError, TimeoutError:
             has_checked_all = False
         except OSError:
             continue  # The process has exited.

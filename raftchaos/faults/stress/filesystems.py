@@ -238,7 +238,7 @@ def check_writable(path: str) -> str:
     """
     try:
         real_path = os.path.realpath(path, strict=True)  # Otherwise, Python 3.13 leaves an unreadable link in place.
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         raise NotFound(f"found nothing at {path}, expected a folder", hint="choose a folder on this node") from None
     except OSError as error:  # For example /proc/1/root, which not every user may read.
         raise Refused(f"{path} cannot be inspected: {error.strerror}", hint="use the folder's real path") from None

@@ -142,7 +142,7 @@ def _raise_file_limit(pid: int, start: int, soft: int, lowered: Container[int]) 
             if current >= original or current not in lowered:
                 return False
             resource.prlimit(pid, resource.RLIMIT_NOFILE, (original, hard))
-        except (ProcessLookupError, FileNotFoundError):
+        except ProcessLookupError, FileNotFoundError:
             return False
         except OSError as error:
             raise RevertFailed(f"cannot restore the open-file limit of process {pid}: {error}") from None

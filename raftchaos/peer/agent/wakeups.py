@@ -24,7 +24,7 @@ def watch_state(peer: PeerContext, *selectors: Callable[[ClusterState], object])
         nonlocal last_term, last_parts
         term = peer.state.term
         parts = [select(peer.state) for select in selectors]
-        if term != last_term or any(map(operator.is_not, parts, last_parts)):
+        if term != last_term or any(map(operator.is_not, parts, last_parts, strict=False)):
             last_term = term
             last_parts = parts
             wake.set()

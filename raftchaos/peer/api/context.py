@@ -9,7 +9,7 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -25,8 +25,6 @@ from raftchaos.experiments.validator_pool import ValidatorPool
 from raftchaos.peer.api.interface import PeerServices
 from raftchaos.peer.api.requests import int_parameter, wants_linearizable_read
 from raftchaos.peer.api.views import EnvelopeFields, envelope, staleness_reason
-
-T = TypeVar("T")
 
 CATCH_UP_TIMEOUT_SECONDS = 1.0
 """The longest time that a read waits for this peer to reach a Raft index that the caller has seen at another peer."""
@@ -98,7 +96,7 @@ async def read_state(context: Context, request: web.Request) -> StateRead:
     return StateRead(services.state, envelope(services.applied_index, stale_reason))
 
 
-async def compute_view(function: Callable[..., T], *arguments: Any) -> T:
+async def compute_view[T](function: Callable[..., T], *arguments: Any) -> T:
     """Return the result of a function whose cost grows with the state, such as `find_task`.
 
     The function runs in a thread, so it must read only its arguments, and they must be immutable.
@@ -106,7 +104,7 @@ async def compute_view(function: Callable[..., T], *arguments: Any) -> T:
     return await VIEW_THREAD_BUDGET.run_in_thread(caller_queue_class(), function, *arguments)
 
 
-async def await_write(context: Context, write: Awaitable[T]) -> T:
+async def await_write[T](context: Context, write: Awaitable[T]) -> T:
     """Return the result of a write. If it raises NoQuorum, add the names of the unreachable peers to the error.
 
     `PeerServices` already enforces a timeout on every write. Do not add a second timeout, which would make

@@ -53,7 +53,7 @@ class EventFeed:
         self._unsubscribe()
         self._wake_readers()
 
-    async def stream(self, after: EventId | None) -> AsyncGenerator[Event | EventGap, None]:
+    async def stream(self, after: EventId | None) -> AsyncGenerator[Event | EventGap]:
         """Yield events until the feed is closed. Yield an `EventGap` for each range of events that the log has dropped.
 
         Args:
@@ -112,7 +112,7 @@ async def _serve_stream(context: Context, request: web.Request, after: EventId) 
                 async for chunk in chunks:
                     await _write_chunk(response, chunk)
             await response.write_eof()
-        except (ConnectionError, TimeoutError):
+        except ConnectionError, TimeoutError:
             # The client is gone or too slow. It can reconnect to any peer and resume from its last event id.
             response.force_close()
             _abort_connection(request)
@@ -125,8 +125,8 @@ async def _write_chunk(response: web.StreamResponse, chunk: bytes) -> None:
 
 
 async def _stream_chunks(
-    context: Context, request: web.Request, source: AsyncGenerator[Event | EventGap, None], position: EventId
-) -> AsyncGenerator[bytes, None]:
+    context: Context, request: web.Request, source: AsyncGenerator[Event | EventGap], position: EventId
+) -> AsyncGenerator[bytes]:
     """Yield the encoded events and gaps, with heartbeats while the stream is idle.
 
     If the request has `?task=ID`, only the events of that task are included.

@@ -564,7 +564,7 @@ class PeerServices(Protocol):
         """
         ...
 
-    def events(self, after: EventId | None) -> AsyncGenerator[Event | EventGap, None]:
+    def events(self, after: EventId | None) -> AsyncGenerator[Event | EventGap]:
         """Stream the events after a position, or all future events if it is None, until the peer stops.
 
         An `EventGap` marks missing events. The buffer is bounded, so a slow reader gets a gap instead of exhausting the

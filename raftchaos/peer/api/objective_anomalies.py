@@ -37,7 +37,7 @@ def _merge(recorded: Anomalies, responses: FanoutResult, since: float) -> Anomal
     for node, body in responses.answers.items():
         try:
             answers.append(msgspec.json.decode(body, type=Anomalies))
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             failures[node] = "its response is invalid"
     # While an objective moves, two nodes may report the same incident.
     incidents = {anomaly.id: anomaly for answer in answers for anomaly in answer.anomalies}.values()

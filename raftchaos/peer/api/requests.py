@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from aiohttp import web
@@ -17,13 +17,14 @@ from raftchaos.common.schema.errors import format_value, spelling_hint
 
 MAX_ANONYMOUS_BODY_BYTES: Final = 16 * 1024
 """The maximum size of the body of an unauthenticated request, which is a sign-in or a join."""
-B = TypeVar("B", bound=ApiRequestBody)
 
 JSON_MEDIA_TYPE: Final = "application/json"
 _MAX_DIGITS: Final = 19  # Enough for any 64-bit index. Longer text is rejected without being parsed.
 
 
-async def parse_body(request: web.Request, body_type: type[B], max_bytes: int = limits.MAX_HTTP_BODY_BYTES) -> B:
+async def parse_body[B: ApiRequestBody](
+    request: web.Request, body_type: type[B], max_bytes: int = limits.MAX_HTTP_BODY_BYTES
+) -> B:
     """Return the JSON body of a request as an instance of `body_type`. An empty body counts as `{}`.
 
     Raises:
@@ -45,7 +46,7 @@ async def read_json_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_
     return data or b"{}"
 
 
-def decode_body(data: bytes, body_type: type[B]) -> B:
+def decode_body[B: ApiRequestBody](data: bytes, body_type: type[B]) -> B:
     """Decode the result of `read_json_body`. Raises UsageError if it is not valid JSON for `body_type`."""
     try:
         return msgspec.json.decode(data, type=body_type)

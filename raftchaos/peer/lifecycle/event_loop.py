@@ -13,7 +13,7 @@ import logging
 import resource
 import socket
 from collections.abc import Callable, Collection, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raftchaos.cluster.autopilot.members import Departure
 from raftchaos.cluster.log_clock import LogClock
@@ -51,8 +51,6 @@ _USAGE_POLL_SECONDS: Final = 0.1  # The command that started a temporary peer wa
 _SLOW_USAGE_POLL_SECONDS: Final = 1.0  # This suffices while no command can be waiting.
 
 LOGGER = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 def run(
@@ -235,7 +233,7 @@ def _stop_without_owners(usage_lock: UsageLock, owners_lock: UsageLock, stop_req
         )
 
 
-async def _run_unless_stopped(stop_requested: asyncio.Event, coroutine: Coroutine[Any, Any, T]) -> T:
+async def _run_unless_stopped[T](stop_requested: asyncio.Event, coroutine: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine, or cancel it and raise `_StopRequestedError` on a shutdown request."""
     task = asyncio.create_task(coroutine)
     stop_waiter = asyncio.create_task(stop_requested.wait())

@@ -301,7 +301,7 @@ async def join_with_token(
         for other_address in error.details.get("ask", ()):
             try:
                 return await _send_request(str(other_address), context, sign, {}, now)
-            except (Unreachable, NotFound):
+            except Unreachable, NotFound:
                 continue
         raise
 

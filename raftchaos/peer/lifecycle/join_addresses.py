@@ -6,7 +6,7 @@ import asyncio
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from raftchaos.common.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused, Unreachable
 from raftchaos.common.identity.joining import OtherCluster
@@ -17,10 +17,8 @@ _MAX_LISTED_FAILURES: Final = 5
 
 LOGGER = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
-
-async def ask_in_turn(addresses: Sequence[str], ask: Callable[[str], Awaitable[T]], *, resolve: bool) -> T:
+async def ask_in_turn[T](addresses: Sequence[str], ask: Callable[[str], Awaitable[T]], *, resolve: bool) -> T:
     """Call `ask` with one address after another, and return the first response.
 
     An error that every peer of the cluster would repeat, such as an expired token, is raised at once.

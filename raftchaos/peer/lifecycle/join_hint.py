@@ -32,7 +32,7 @@ async def startup_message(services: PeerServices, settings: PeerSettings) -> str
         try:
             join_token = await services.access.create_join_token(limits.JOIN_TOKEN_LIFETIME, single_use=False)
             break
-        except (NoQuorum, OutcomeUnknown, Refused):
+        except NoQuorum, OutcomeUnknown, Refused:
             await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
     return (
         "\nTo add a peer on another machine, whose name or address is HOST (the token is valid for an hour):\n\n"

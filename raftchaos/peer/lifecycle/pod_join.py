@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from raftchaos.cluster.client.endpoints import is_listening
 from raftchaos.common.errors import ApiServerFailed, Busy, NoQuorum, OutcomeUnknown, Unreachable
@@ -23,10 +23,8 @@ _RETRY_SECONDS: Final = 2.0
 
 LOGGER = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
-
-async def join_unless_founder(
+async def join_unless_founder[T](
     settings: PeerSettings, account: PodAccount, request_join: Callable[[], Awaitable[T]]
 ) -> T | None:
     """Repeat `request_join` until the cluster answers, and return the answer, or None if this pod is to found it.

@@ -125,7 +125,7 @@ class ToxiproxyServer:
             return _response_for_error(error)
         except web.HTTPException as error:
             return _error_response(error.reason.lower(), error.status)
-        except (ConnectionResetError, TimeoutError):
+        except ConnectionResetError, TimeoutError:
             raise
         except Exception:  # This is a bug. The traceback goes to the log, not to the client.
             log.exception("the request %s %s failed", request.method, request.path)

@@ -62,7 +62,7 @@ def _find_json_value(path: str, response: HttpResponse) -> object:
         raise ProbeUnavailableError(JsonBodyTooLarge(limits.MAX_PROBE_BODY_BYTES))
     try:
         document = json.loads(response.text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if isinstance(document, str):  # The JSONPath library would parse a string as JSON once more.
         return document if path == "$" else None

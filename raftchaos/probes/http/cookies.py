@@ -100,5 +100,5 @@ def _is_expired(attributes: dict[str, str]) -> bool:
             return int(attributes["max-age"]) <= 0
         expiry = parsedate_tz(attributes.get("expires", ""))
         return expiry is not None and mktime_tz(expiry) <= time.time()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return False  # RFC 6265 says to ignore an invalid attribute.

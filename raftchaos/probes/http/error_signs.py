@@ -52,7 +52,7 @@ def signs_in_json(text: str) -> Iterator[ErrorSign]:
     """Yield the signs at the top level of a JSON object. Any other text has none."""
     try:
         fields = {name: bytes(value) for name, value in _JSON_OBJECT.decode(text).items()}
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     has_message = any(map(_MESSAGE_FIELDS.fullmatch, fields))
     for name, value in fields.items():

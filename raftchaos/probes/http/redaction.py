@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import asdict, replace
 from multidict import CIMultiDict
@@ -12,8 +12,6 @@ from raftchaos.common import concealment
 from raftchaos.common.concealment import MASK, MIN_SECRET_LENGTH
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.results.probe_failures import ELLIPSIS, BodyPartlySearched, ProbeFailure, RedirectChanged
-
-FailureT = TypeVar("FailureT", bound=ProbeFailure)
 
 _QUOTING_FIELDS: Final = ("actual", "body")
 """The names of the fields in which failures quote a response."""
@@ -53,7 +51,7 @@ def redact_location(response: HttpResponse, values: Iterable[str]) -> HttpRespon
     return response._replace(headers=headers)
 
 
-def redact_failure(failure: FailureT, values: Iterable[str]) -> FailureT:
+def redact_failure[FailureT: ProbeFailure](failure: FailureT, values: Iterable[str]) -> FailureT:
     """Return a failure whose excerpts contain none of the values, nor the beginning of one that was cut off."""
     if isinstance(failure, BodyPartlySearched):
         return replace(failure, mismatch=redact_failure(failure.mismatch, values))

@@ -209,7 +209,7 @@ def _check_body(expected: BodyExpected, response: HttpResponse) -> ResponseFailu
         raise ProbeUnavailableError(JsonBodyTooLarge(limits.MAX_PROBE_BODY_BYTES))
     try:
         document = json.loads(response.text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return InvalidJsonBody(excerpt(response.text))
     values = find_all(expected.json_path, document)
     if not values:

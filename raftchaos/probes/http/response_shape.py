@@ -286,7 +286,7 @@ def _is_json(response: HttpResponse) -> bool:
         return False  # A stream with a single event would be valid JSON, although the next stream need not be.
     try:
         _JSON_VALUE.decode(response.text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

@@ -84,7 +84,7 @@ class CompletionReader(ABC):
     @abstractmethod
     async def _read(self) -> Mapping[int, int]: ...
 
-    def close(self) -> None:  # noqa: B027 - Only a file stays open between reads.
+    def close(self) -> None:
         """Release the reader's resources."""
 
 

@@ -200,7 +200,7 @@ def _summarize_buckets(counts: Sequence[tuple[Labels, float]]) -> _Buckets | Non
     for labels, count in counts:
         try:
             histograms_by_bound[float(labels["le"])] += round(count)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return None
     finite_bounds = [bound for bound in histograms_by_bound if math.isfinite(bound)]
     if not finite_bounds:

@@ -7,7 +7,7 @@ import math
 from array import array
 from collections.abc import Iterable, Sequence
 from http import HTTPStatus
-from typing import Annotated, Final, Generic, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -55,8 +55,6 @@ from raftchaos.probes.results.probe_failures import (
     excerpt,
 )
 
-T = TypeVar("T")
-
 _LOOKBACK_MS: Final = 300_000
 """By default, Prometheus regards a sample as current for this long."""
 _MAX_COUNTED_SELECTORS: Final = 8
@@ -93,7 +91,7 @@ class _Metadata(msgspec.Struct):
     type: str
 
 
-class _Response(msgspec.Struct, Generic[T]):
+class _Response[T](msgspec.Struct):
     status: Literal["success"]
     data: T
 
@@ -238,12 +236,12 @@ class QueryClient(MonitoringClient):
         accumulates = f"sum(changes({samples})) > {MIN_CHANGES_PER_RESET} * sum(resets({samples}))"
         return bool(await self.values(accumulates, await self._server_time_ms()))
 
-    async def _get(self, path: str, arguments: Iterable[tuple[str, str]], response_type: type[_Response[T]]) -> T:
+    async def _get[T](self, path: str, arguments: Iterable[tuple[str, str]], response_type: type[_Response[T]]) -> T:
         """Return the `data` of a response. Raises `ProbeUnavailableError`."""
         response = await self._fetch(path, arguments, MAX_RESPONSE_BYTES)
         try:
             return msgspec.json.decode(response.text, type=response_type).data
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             parse_prometheus_data(response)  # This raises the server's own error, if it has sent one.
             raise ProbeUnavailableError(InvalidMonitoringResponse(response.status, excerpt(response.text))) from None
 

@@ -12,7 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from raftchaos.common.schema.safe_regex import TextTooLongError, search
 from raftchaos.common.system.threads import DedicatedThread
@@ -31,7 +31,6 @@ from raftchaos.probes.results.probe_failures import (
 
 PROBE_CHECK_CPU_SECONDS: Final = 0.05
 """The CPU time for checking one response. It is limited because a regular expression might never finish."""
-T = TypeVar("T")
 
 
 class ProbeUnavailableError(Exception):
@@ -96,7 +95,7 @@ class Prober(ABC):
     metric_reading: MetricReading | None = None
     """The times that the last check describes, if the probe type reads metrics, which describe the past."""
 
-    async def prepare(self, timeout_seconds: float) -> None:  # noqa: B027 - Most probers need no preparation.
+    async def prepare(self, timeout_seconds: float) -> None:
         """Do the work before a check that does not count toward its latency. Raises ProbeUnavailableError.
 
         An implementation limits its own waits. `timeout_seconds` is the timeout of the check.
@@ -118,7 +117,7 @@ class Prober(ABC):
         """Return the failure of a check that the service did not answer in time."""
         return timeout
 
-    async def close(self) -> None:  # noqa: B027 - Most probers have nothing to close.
+    async def close(self) -> None:
         """Release the prober's resources after its last check."""
 
 
@@ -126,7 +125,7 @@ class _CpuLimitInterrupt(BaseException):
     """An evaluation has used up its CPU time. As a BaseException, this passes through any `except Exception`."""
 
 
-def call_with_cpu_limit(function: Callable[..., T], *arguments: object) -> T:
+def call_with_cpu_limit[T](function: Callable[..., T], *arguments: object) -> T:
     """Call a function, and interrupt it after `PROBE_CHECK_CPU_SECONDS` seconds of CPU time.
 
     The limit is needed because a JSONPath query can take very long on an untrusted response. It is implemented with a

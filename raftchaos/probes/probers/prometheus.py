@@ -452,7 +452,7 @@ def parse_prometheus_data(response: HttpResponse) -> Any:
 def _parse_json(response: HttpResponse) -> Any:
     try:
         return json.loads(response.text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise ProbeUnavailableError(InvalidMonitoringResponse(response.status, excerpt(response.text))) from None
 
 

@@ -159,7 +159,7 @@ def parse_json_body(body: str | None) -> dict[str, Any] | list[Any] | None:
     """Return the JSON object or array that a request's body holds, or None if the body is any other text."""
     try:
         document = json.loads(body or "")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return document if isinstance(document, dict | list) else None
 

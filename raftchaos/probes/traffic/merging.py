@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import reduce
-from typing import TypeVar
 
 from msgspec import structs
 
@@ -27,8 +26,6 @@ from raftchaos.probes.traffic.traffic_bucket import (
     decode_start_time,
 )
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
-
-T = TypeVar("T")
 
 
 class BucketMerger:
@@ -122,14 +119,14 @@ def merge_totals(first: TrafficTotals, second: TrafficTotals) -> TrafficTotals:
     )
 
 
-def _merge_by_name(first: Mapping[str, T], second: Mapping[str, T], add: Callable[[T, T], T]) -> dict[str, T]:
+def _merge_by_name[T](first: Mapping[str, T], second: Mapping[str, T], add: Callable[[T, T], T]) -> dict[str, T]:
     merged = dict(first)
     for name, value in second.items():
         merged[name] = add(merged[name], value) if name in merged else value
     return merged
 
 
-def _merge_by_endpoint(
+def _merge_by_endpoint[T](
     first: Mapping[str, T], second: Mapping[str, T], endpoints: set[str], add: Callable[[T, T], T]
 ) -> dict[str, T]:
     """Add up values by endpoint. Those of an endpoint that is not in `endpoints` count as `OTHER`."""

@@ -11,7 +11,7 @@ that records metrics), which adds the buckets up. Nodes also exchange recorded t
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Annotated, Any, Final, NamedTuple, Self, TypeVar
+from typing import Annotated, Any, Final, NamedTuple, Self
 
 import msgspec
 from msgspec import Meta, Raw, Struct, field
@@ -70,7 +70,6 @@ _Count = Annotated[int, Meta(ge=0, le=MAX_COUNT)]
 _Name = Annotated[str, Meta(max_length=limits.MAX_EVENT_NAME_LENGTH)]
 EventCounts = dict[_Name, tuple[_Count, _Count]]
 """The number of events and the number of errors among them, by name."""
-T = TypeVar("T")
 
 PROXY_BUCKET_LAG_MS: Final = 2_000
 """The average time from the start of a bucket in the data plane until the main process receives the bucket."""
@@ -360,7 +359,7 @@ def decode_start_time(data: bytes) -> int:
     return BucketArrivals.decode(data).at
 
 
-def _decode(data: bytes | Raw, target_type: type[T]) -> T:
+def _decode[T](data: bytes | Raw, target_type: type[T]) -> T:
     if len(memoryview(data)) > limits.MAX_BUCKET_BYTES:
         raise UsageError(
             f"the traffic bucket has {len(memoryview(data))} bytes, but the limit is {limits.MAX_BUCKET_BYTES}"

@@ -45,7 +45,7 @@ async def connect_to_inherited(socket_path: Path, clock: Clock) -> InheritedProc
         try:
             info = await client.hello()
             return InheritedProcess(client, ProxyProcessHandle(info.pid, None), info)
-        except (ProxyUnavailable, ProcessLookupError):
+        except ProxyUnavailable, ProcessLookupError:
             client.close()
         pid = listener_pid(socket_path)
         if not pid:

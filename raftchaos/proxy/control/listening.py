@@ -8,7 +8,7 @@ import errno
 import os
 import socket
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError
@@ -19,13 +19,11 @@ from raftchaos.common.network.address import (
 )
 from raftchaos.proxy.control.interface import HasFileno
 
-T = TypeVar("T")
-
 SocketAddress = tuple[Any, ...]
 """A numeric address in the form that `socket.bind` takes."""
 
 
-async def call_resolving(address: str, function: Callable[..., T], *arguments: object) -> T:
+async def call_resolving[T](address: str, function: Callable[..., T], *arguments: object) -> T:
     """Return `function(*arguments)`, where `function` resolves `address`.
 
     If the address has a host name, the call runs in a thread, because the lookup may take seconds.

@@ -358,7 +358,7 @@ def _remove_stale_socket(path: Path) -> None:
         try:
             with short_socket_path(path) as name:
                 test_socket.connect(name)
-        except (ConnectionRefusedError, FileNotFoundError):
+        except ConnectionRefusedError, FileNotFoundError:
             path.unlink(missing_ok=True)
         except TimeoutError:
             raise HostEnvironmentError(f"a process listens at {path} but does not respond") from None

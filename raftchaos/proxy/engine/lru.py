@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 _DEFAULT_CAPACITY: Final = 10_000  # Clients choose the keys, so an unbounded table could exhaust memory.
 
-V = TypeVar("V")
 
-
-class LruTable(Generic[V]):
+class LruTable[V]:
     """A mapping with string keys. When it is full, it evicts the least recently used entry."""
 
     def __init__(self, capacity: int = _DEFAULT_CAPACITY) -> None:

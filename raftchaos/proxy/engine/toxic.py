@@ -366,7 +366,7 @@ class TrafficFault(ABC):
         self.affected_call_count = 0
         """The number of calls that the fault has affected while calls were being tracked."""
 
-    def on_replaced(self) -> None:  # noqa: B027 - most faults do not need it
+    def on_replaced(self) -> None:
         """Prepare for being replaced by another fault. Unlike a revert, a replacement must not close any connection."""
 
     def attach(self, client: ClientInfo, now: float) -> Toxic | None:
@@ -510,10 +510,10 @@ class TrafficFault(ABC):
         if self.effect.counts_calls:
             self.effect.add_affected("calls")
 
-    def on_call_begin(self, call: ActiveCall) -> None:  # noqa: B027 - only the recorder needs it
+    def on_call_begin(self, call: ActiveCall) -> None:
         """Prepare a new call, which has no content yet."""
 
-    def on_call_changed(self, call: ActiveCall) -> None:  # noqa: B027 - only the recorder needs it
+    def on_call_changed(self, call: ActiveCall) -> None:
         """Handle a call that has started, was affected by a fault, or has ended."""
 
     def on_call_untracked(self) -> None:

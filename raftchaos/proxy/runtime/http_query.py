@@ -43,5 +43,5 @@ def answers_https(server: socket.socket, server_name: str | None) -> bool:
             server.settimeout(_TIMEOUT_SECONDS)
             with context.wrap_socket(server, server_hostname=server_name) as encrypted:
                 return encrypted.selected_alpn_protocol() is not None or answers_http(encrypted)
-        except (OSError, ValueError):  # A name that a client has sent may be invalid.
+        except OSError, ValueError:  # A name that a client has sent may be invalid.
             return False

@@ -5,7 +5,7 @@ The connections of such a client are passed through without decryption for `TLS_
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
+from typing import Final
 
 TLS_PASSTHROUGH_SECONDS: Final = 60.0
 """After a client rejects a proxy's certificate, its traffic is relayed undecrypted for this long."""
@@ -27,8 +27,6 @@ _TOLERATED_REJECTIONS: Final = 2
 Programs on one host that use the same TLS library can have the same key, so such rejections may come from a different
 program.
 """
-
-T = TypeVar("T")
 
 
 class PinningDetector:
@@ -65,7 +63,7 @@ class PinningDetector:
         return client in self._passthrough_until
 
 
-def _store_bounded(entries: dict[TlsClientKey, T], client: TlsClientKey, value: T) -> None:
+def _store_bounded[T](entries: dict[TlsClientKey, T], client: TlsClientKey, value: T) -> None:
     """Store a value as the newest entry, and evict the oldest one if there are too many."""
     entries.pop(client, None)
     entries[client] = value

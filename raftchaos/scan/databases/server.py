@@ -18,7 +18,7 @@ import re
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raftchaos.common import limits
 from raftchaos.common.system.threads import DedicatedThread
@@ -41,7 +41,6 @@ _DATABASE_COMMAND: Final = re.compile(r"(?i)\s*(?:DROP|CREATE|ALTER)\s+DATABASE\
 _LONG_NUMBER: Final = re.compile(r"\d{3,}")
 """A number in the name of a table, which the names of calls replace with `N`."""
 
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -185,7 +184,7 @@ class DatabaseServer:
                 _disconnect(session, now())
             self._note_failure(session, UnreadReason.FAILED, str(error), is_final=False)
             return {}
-        except (TypeError, ValueError, IndexError):
+        except TypeError, ValueError, IndexError:
             # Other servers speak these protocols too, and may answer a query of the catalog with anything.
             log.debug("an answer of %s is unusable", self._dependency, exc_info=True)
             self._note_failure(session, UnreadReason.UNSUPPORTED, "its answer has an unknown form", is_final=True)
@@ -343,7 +342,7 @@ def _names_in_calls(tables: Sequence[_NamedTable]) -> list[str]:
     ]
 
 
-async def _in_thread(function: Callable[..., T], *arguments: object) -> T:
+async def _in_thread[T](function: Callable[..., T], *arguments: object) -> T:
     return await DedicatedThread("the access to a database").run(function, *arguments)
 
 

@@ -101,7 +101,7 @@ class DetailCollector:
             return
         try:
             await self._search(fingerprints, self._inspector)
-        except (ScanStopped, ScanEnded):  # The next trial, if there is one, raises the exception again.
+        except ScanStopped, ScanEnded:  # The next trial, if there is one, raises the exception again.
             self._give_up(fingerprints, NoLocation.SCAN_STOPPED)
         except Exception:  # No failure here is worth the loss of the findings.
             log.debug("The search for source lines has failed.", exc_info=True)

@@ -78,7 +78,7 @@ def _message_of(line: str) -> str:
     """Return a line without its time or, for a structured log, only its message and its error."""
     try:
         entry = msgspec.json.decode(line, type=dict[str, object])
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return ": ".join(_LOGFMT_FIELD.findall(line)) or _EXCEPTION_REPR.sub(r"\1: \2", _TIMESTAMP.sub("", line))
     values = (value.get("message") if isinstance(value, dict) else value for value in map(entry.get, _MESSAGE_FIELDS))
     return ": ".join(dict.fromkeys(value.partition("\n")[0] for value in values if isinstance(value, str)))

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from raftchaos.common.schema.api_body import ApiObject
 
@@ -26,8 +26,6 @@ class AcceptedFinding(ApiObject, frozen=True, omit_defaults=True, forbid_unknown
     replay: str = ""
     """The replay ID of the finding, by which a later scan tells whether it has run the same trial."""
 
-
-_Entry = TypeVar("_Entry", bound=AcceptedFinding)
 
 _NAMES_CALL: Final = "duplicate_write:"
 """Such a fingerprint names a call to a dependency, which may have the same method and path as a request."""
@@ -56,7 +54,7 @@ def entries_for(fingerprint: str, accepted: Sequence[AcceptedEntry]) -> list[Acc
     return [entry for entry in accepted if entry.fingerprint == fingerprint]
 
 
-def accepting_entry(fingerprint: str, accepted: Iterable[_Entry]) -> _Entry | None:
+def accepting_entry[Entry: AcceptedFinding](fingerprint: str, accepted: Iterable[Entry]) -> Entry | None:
     """Return the entry for a fingerprint, if there is one. It need not cover each request that has the weakness."""
     return {entry.fingerprint: entry for entry in accepted}.get(fingerprint)
 

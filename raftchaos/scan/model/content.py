@@ -26,7 +26,7 @@ def values_in(body: str) -> dict[str, list[object]]:
     """Return the values at each path of a body, without those that are null or empty."""
     try:
         document = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         document = body
     values_by_path: defaultdict[str, list[object]] = defaultdict(list)
     pending: list[tuple[str, object]] = [(WHOLE_BODY, document)]

@@ -10,14 +10,12 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raftchaos.scan.model.cases import AnyTrial
 from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.paths import can_share_run
-
-_TrialT = TypeVar("_TrialT", bound=AnyTrial)
 
 _SEND_OVERHEAD_SECONDS: Final = 0.08
 """The time for switching faults and reading the trace."""
@@ -44,17 +42,17 @@ class Cost(NamedTuple):
     """The time after which the workload skips all further trials of this kind."""
 
 
-class Pace(Generic[_TrialT]):
+class Pace[TrialT: AnyTrial]:
     """The measured pace of each kind of trial. `is_skipped` tells whether a trial would be left out by now."""
 
-    def __init__(self, cost_of: Callable[[_TrialT], Cost], is_skipped: Callable[[_TrialT], bool]) -> None:
+    def __init__(self, cost_of: Callable[[TrialT], Cost], is_skipped: Callable[[TrialT], bool]) -> None:
         self._cost_of = cost_of
         self._is_skipped = is_skipped
         self._costs: dict[bytes, Cost] = {}
         self._measured_seconds: defaultdict[Hashable, float] = defaultdict(float)
         self._guessed_seconds: defaultdict[Hashable, float] = defaultdict(float)
 
-    def note(self, trials: Sequence[_TrialT], seconds: float) -> None:
+    def note(self, trials: Sequence[TrialT], seconds: float) -> None:
         """Record the time that some trials have taken together."""
         for cost in map(self._cost, trials):
             # The first guess counts like one measurement, so that a single outlier does not decide.
@@ -63,7 +61,7 @@ class Pace(Generic[_TrialT]):
             self._measured_seconds[cost.kind] += min(seconds / len(trials), _OUTLIER_FACTOR * ratio * cost.seconds)
             self._guessed_seconds[cost.kind] += cost.seconds
 
-    def seconds_for(self, trials: Iterable[_TrialT]) -> float:
+    def seconds_for(self, trials: Iterable[TrialT]) -> float:
         """Return the time that trials are expected to take."""
         ratios = {kind: self._measured_seconds[kind] / seconds for kind, seconds in self._guessed_seconds.items()}
         totals: defaultdict[Hashable, float] = defaultdict(float)
@@ -74,7 +72,7 @@ class Pace(Generic[_TrialT]):
                 totals[cost.kind] += cost.seconds * ratios.get(cost.kind, 1.0)
         return sum(totals.values())
 
-    def _cost(self, trial: _TrialT) -> Cost:
+    def _cost(self, trial: TrialT) -> Cost:
         if trial.key not in self._costs:
             self._costs[trial.key] = self._cost_of(trial)
         return self._costs[trial.key]

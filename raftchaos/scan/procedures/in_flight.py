@@ -5,15 +5,13 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import Self, TypeVar
+from typing import Self
 
 from raftchaos.scan.history.requests import Response
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import RequestKind
 from raftchaos.scan.procedures.request import FlowStep, ResponseListener, ScanRequest, Sendable
 from raftchaos.scan.proxies.tracer import IDLE_POLL_SECONDS, Tracer, now
-
-_Result = TypeVar("_Result")
 
 
 class Send:
@@ -113,7 +111,7 @@ async def tear_down_flows(
     return await _while_tracing(step.tear_down(note_response, may_repeat=may_repeat), tracer)
 
 
-async def _while_tracing(work: Coroutine[None, None, _Result], tracer: Tracer) -> _Result:
+async def _while_tracing[Result](work: Coroutine[None, None, Result], tracer: Tracer) -> Result:
     """Return the result of some work, and keep reading the trace meanwhile."""
     task = asyncio.create_task(work)
     try:

@@ -172,5 +172,5 @@ class Procedure(ABC):
             self._knowledge.observe(history)
         return True
 
-    def note_finding(self, trial: Trial) -> None:  # noqa: B027 - Most procedures run all trials in any case.
+    def note_finding(self, trial: Trial) -> None:
         """Take into account that the check which has planned a trial has a finding in it."""

@@ -19,7 +19,7 @@ import re
 import secrets
 from collections.abc import Callable, Collection, Mapping
 from enum import Enum
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import msgspec
 from msgspec import inspect
@@ -30,7 +30,6 @@ from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.rows import Cell, CellChange, CellKind
 from raftchaos.scan.secrets.redaction import Redactor
 
-_T = TypeVar("_T")
 _Adapter = Callable[[Any], Any]
 
 _CONTENT_FIELD: Final = "content"
@@ -118,7 +117,7 @@ class Encoder:
         return hashlib.blake2b(data, key=self._hash_key, digest_size=_HASH_BYTES).hexdigest()
 
 
-def decode(data: Any, value_type: type[_T]) -> _T:
+def decode[T](data: Any, value_type: type[T]) -> T:
     """Return the value that `Encoder.encode` has turned into `data`. Raises `ValueError` if it is not of this type."""
     try:
         return msgspec.convert(_adapter_for(cast(type, value_type))(data), value_type)

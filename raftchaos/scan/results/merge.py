@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -25,8 +24,6 @@ from raftchaos.scan.results.scan_result import (
     severity_rank,
 )
 from raftchaos.scan.results.sites import CountedSite, SiteKind
-
-_Item = TypeVar("_Item")
 
 
 def merge_results(results: Sequence[ScanResult]) -> ScanResult:
@@ -188,9 +185,9 @@ def _merge_variants(variants: Iterable[Variant]) -> tuple[Variant, ...]:
     return tuple(merged.values())
 
 
-def _distinct(sequences: Iterable[Sequence[_Item]], key: Callable[[_Item], Hashable]) -> tuple[_Item, ...]:
+def _distinct[Item](sequences: Iterable[Sequence[Item]], key: Callable[[Item], Hashable]) -> tuple[Item, ...]:
     """Return the first item with each key."""
-    firsts: dict[Hashable, _Item] = {}
+    firsts: dict[Hashable, Item] = {}
     for items in sequences:
         for item in items:
             firsts.setdefault(key(item), item)

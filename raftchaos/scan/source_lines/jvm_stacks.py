@@ -88,7 +88,7 @@ async def _thread_dump(process: psutil.Process) -> str | None:
     async with asyncio.timeout(_TIMEOUT_SECONDS):
         try:
             reader, writer = await asyncio.open_unix_connection(_ATTACH_SOCKET.format(process.pid))
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             await _attach(program.with_name("jcmd"), process.pid)
             reader, writer = await asyncio.open_unix_connection(_ATTACH_SOCKET.format(process.pid))
         with contextlib.closing(writer):

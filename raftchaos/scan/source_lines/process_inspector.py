@@ -138,7 +138,7 @@ def _archived_line(path: Path, number: int) -> str:
     try:
         with zipfile.ZipFile(f"{archive}.zip") as files:
             return files.read(member).splitlines(keepends=True)[number - 1].decode(errors="replace")
-    except (OSError, LookupError, zipfile.BadZipFile):
+    except OSError, LookupError, zipfile.BadZipFile:
         return ""
 
 

@@ -113,7 +113,7 @@ class LoggedProgram(ABC):
     async def __aexit__(self, *_: object) -> None:
         await self._cleanup.aclose()
 
-    async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:  # noqa: B027
+    async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
         """Acquire what must outlast the command's processes. A plain command needs nothing."""
 
     def _limit_log(self) -> None:
@@ -135,7 +135,7 @@ class LoggedProgram(ABC):
             self._kept_log = Path(name)
         return self._kept_log
 
-    def prepare_signal(self) -> None:  # noqa: B027 - A container needs no search.
+    def prepare_signal(self) -> None:
         """Find the processes that `signal` will address.
 
         Call this in advance, because the search takes too long to be done while a call is held.

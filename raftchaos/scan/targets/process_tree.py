@@ -28,7 +28,7 @@ def main_processes(process: psutil.Process) -> list[psutil.Process]:
             wrapped = []
         else:
             wrapped = networked
-    except (psutil.NoSuchProcess, psutil.AccessDenied):
+    except psutil.NoSuchProcess, psutil.AccessDenied:
         return [process]
     return [main for child in wrapped for main in main_processes(child)] or [process]
 

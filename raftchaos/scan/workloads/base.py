@@ -9,7 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.checks.framework.check import BaseCheck, Judgment, Weakness
@@ -27,10 +27,6 @@ from raftchaos.scan.source_lines.inspector import Inspector
 
 _TYPICAL_COST: Final = Cost(kind=None, seconds=6.0)
 """The default cost, which fits a trial that starts or stops a program, or works off a backlog."""
-
-CheckT = TypeVar("CheckT", bound=BaseCheck)
-TrialT = TypeVar("TrialT", bound=AnyTrial)
-HistoryT = TypeVar("HistoryT", bound=AnyHistory)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,7 +46,7 @@ class TrialTraits:
     """Whether the trial is more than a quick failure of a call."""
 
 
-class Candidates(NamedTuple, Generic[TrialT]):
+class Candidates[TrialT: AnyTrial](NamedTuple):
     """Trials that are promising enough for the first round. Each runs only if the scan would run it in any case."""
 
     trials: Sequence[TrialT]
@@ -58,7 +54,7 @@ class Candidates(NamedTuple, Generic[TrialT]):
     """The requests at whose sites a check may plan them."""
 
 
-class Planner(ABC, Generic[CheckT, TrialT]):
+class Planner[CheckT: BaseCheck, TrialT: AnyTrial](ABC):
     """The sites of a workload, the trials that checks plan there, and the order of those trials."""
 
     checks: Sequence[CheckT] = ()
@@ -109,7 +105,7 @@ class Planner(ABC, Generic[CheckT, TrialT]):
         return [next(iter(pending.values()))]
 
 
-class EvidenceSource(ABC, Generic[HistoryT]):
+class EvidenceSource[HistoryT: AnyHistory](ABC):
     """The details that a report shows. None of them affects a verdict."""
 
     def __init__(self, tracer: Tracer) -> None:
@@ -145,7 +141,7 @@ class EvidenceSource(ABC, Generic[HistoryT]):
         return SharedCode()
 
 
-class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
+class Workload[CheckT: BaseCheck, TrialT: AnyTrial, HistoryT: AnyHistory](ABC):
     """The work that a target does during a scan.
 
     Any asynchronous method may raise `ScanStopped`. Those that run a trial may raise `RequestDropped`, after which the

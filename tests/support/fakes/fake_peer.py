@@ -298,7 +298,7 @@ class FakePeer:
         self.catch_up()
         return self.machine.applied_index
 
-    def events(self, after: EventId | None) -> AsyncGenerator[Event | EventGap, None]:
+    def events(self, after: EventId | None) -> AsyncGenerator[Event | EventGap]:
         return self.feed.stream(after)
 
     async def reload(self) -> int:

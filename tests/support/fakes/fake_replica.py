@@ -212,7 +212,7 @@ class InMemoryReplica:
                 sent = True
                 await self.waiters.until(lambda: request_id in self._results)
                 return self._results[request_id]
-        except (TimeoutError, NoQuorum):
+        except TimeoutError, NoQuorum:
             error: RaftchaosError = self._no_quorum("the write was not made")
             raise (OutcomeUnknown("the write was sent but not confirmed") if sent else error) from None
         finally:

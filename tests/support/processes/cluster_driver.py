@@ -202,7 +202,7 @@ class PeerProcess:
     def ready(self) -> bool:
         try:
             self.get("/readyz", 2.0)
-        except (ApiError, OSError, http.client.HTTPException):
+        except ApiError, OSError, http.client.HTTPException:
             return False
         return True
 

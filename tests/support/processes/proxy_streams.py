@@ -53,7 +53,7 @@ async def eventually(attempt: Callable[[], Awaitable[object]]) -> None:
     while True:
         try:
             await attempt()
-        except (ConnectionError, asyncio.IncompleteReadError):
+        except ConnectionError, asyncio.IncompleteReadError:
             assert time.monotonic() < deadline
             await asyncio.sleep(0.02)
         else:

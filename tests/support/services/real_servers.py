@@ -228,7 +228,7 @@ class PersistentClient(ABC):
             self._socket.close()
             self._socket = None
 
-    def _greet(self, server: socket.socket) -> None:  # noqa: B027 - not every protocol has a greeting
+    def _greet(self, server: socket.socket) -> None:
         """Perform the handshake of a new connection."""
 
     @abstractmethod

@@ -57,7 +57,7 @@ def has_stressor_token(process: psutil.Process) -> bool:
     """Return whether a process belongs to a stressor, or False if it has exited."""
     try:
         return "RAFTCHAOS_LOAD" in process.environ()
-    except (psutil.NoSuchProcess, psutil.AccessDenied):  # Only root may read the environment of an exiting process.
+    except psutil.NoSuchProcess, psutil.AccessDenied:  # Only root may read the environment of an exiting process.
         return False
 
 

@@ -114,7 +114,7 @@ def raft_hello(peer: PeerProcess, context: ssl.SSLContext, identity: PeerIdentit
             stream = secure.makefile("rb")
             head = stream.read(LENGTH_PREFIX.size)
             return codec.loads(stream.read(LENGTH_PREFIX.unpack(head)[0])) if len(head) == LENGTH_PREFIX.size else None
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             return None
 
 

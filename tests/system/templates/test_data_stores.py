@@ -187,7 +187,7 @@ def test_redis_cluster_failover_passes_a_service_only_if_it_handles_both_errors(
             executor.submit(client.incr, "visits").result(timeout=0.7)
         except unhandled_error:
             raise
-        except (redis.RedisError, RedisClusterException, TimeoutError):
+        except redis.RedisError, RedisClusterException, TimeoutError:
             return FALLBACK
         return ANSWER
 

@@ -95,7 +95,7 @@ class Services:
                 await reader.readuntil(b"\r\n\r\n")
                 writer.write(_ANSWER)
                 await writer.drain()
-        except (OSError, EOFError, TimeoutError):
+        except OSError, EOFError, TimeoutError:
             pass  # The proxy or its client is gone, which is expected in this test.
         finally:
             writer.close()

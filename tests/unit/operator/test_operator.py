@@ -47,7 +47,7 @@ class FakeApiServer(ApiServerClient):
     async def list(self, kind: str, namespace: str = "") -> Json:
         return {"items": [self.resource], "metadata": {"resourceVersion": "1"}}
 
-    async def watch(self, kind: str, namespace: str, version: str) -> AsyncGenerator[tuple[str, Json], None]:
+    async def watch(self, kind: str, namespace: str, version: str) -> AsyncGenerator[tuple[str, Json]]:
         await asyncio.Event().wait()
         yield "", {}
 

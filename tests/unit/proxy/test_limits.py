@@ -41,7 +41,7 @@ class Client:
                 writer.write(b"?")
                 if await reader.readexactly(1) == b"?":
                     return reader, writer
-            except (ConnectionError, asyncio.IncompleteReadError):
+            except ConnectionError, asyncio.IncompleteReadError:
                 writer.transport.abort()
         return None
 

@@ -88,7 +88,7 @@ class BulkService:
                 for _ in range(blocks):
                     writer.write(BLOCK)
                     await writer.drain()
-        except (ConnectionError, asyncio.IncompleteReadError):
+        except ConnectionError, asyncio.IncompleteReadError:
             self.broken.set()
         finally:
             writer.close()

@@ -10,7 +10,7 @@ has a new certificate.
 
 from __future__ import annotations
 
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -34,7 +34,6 @@ _TOKEN_ID_LENGTH: Final = 16
 _DIGEST_BYTES: Final = 32  # A SHA-256 hash and an Ed25519 public key have this size.
 _FINGERPRINT_LENGTH: Final = 64
 _HEXADECIMAL: Final = frozenset("0123456789abcdef")
-_Token = TypeVar("_Token", ApiToken, JoinToken)
 
 _ROTATION_HINT: Final = "`raftchaos ca show` lists the nodes that are behind; start them, or remove them"
 
@@ -322,7 +321,7 @@ def _has_certificate_from(transaction: Transaction, name: str, fingerprint: str)
     return identity is not None and identity.issuer == fingerprint
 
 
-def _evict_expired_tokens(tokens: dict[str, _Token], max_valid: int) -> None:
+def _evict_expired_tokens[Token: (ApiToken, JoinToken)](tokens: dict[str, Token], max_valid: int) -> None:
     """Evict the tokens with the earliest expiry times, once the table holds twice `max_valid` tokens.
 
     At most `max_valid` tokens are valid at any time, so in a table of that size the evicted tokens have already

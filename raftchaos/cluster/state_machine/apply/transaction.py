@@ -6,7 +6,7 @@ The previous state is never modified. Each of its dicts is copied when the comma
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -28,9 +28,6 @@ from raftchaos.experiments.state.schedules import Freeze, Schedule
 from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.experiments.state.tasks import Task
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 
 class EntryContext(Struct, frozen=True):
     """The metadata of the log entry that carries a command."""
@@ -44,7 +41,7 @@ class EntryContext(Struct, frozen=True):
     """The API caller that sent the command, or None if raftchaos issued the command itself."""
 
 
-class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):
+class CopyOnWriteDict[K, V](Mapping[K, V]):
     """A view of a dict in the previous state, which is copied on the first change."""
 
     __slots__ = ("_items", "_original", "_written_keys")

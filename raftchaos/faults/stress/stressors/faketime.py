@@ -78,7 +78,7 @@ def _references_clock_symbol(path: str) -> bool:
     try:
         with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
             return data[:4] == b"\x7fELF" and any(data.find(name) >= 0 for name in _CLOCK_SYMBOLS)
-    except (OSError, ValueError):  # The file is missing or empty.
+    except OSError, ValueError:  # The file is missing or empty.
         return False
 
 

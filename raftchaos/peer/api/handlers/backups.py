@@ -41,7 +41,7 @@ async def _send_in_chunks(request: web.Request, data: bytes) -> web.StreamRespon
             async with asyncio.timeout(limits.SSE_WRITE_TIMEOUT):
                 await response.write(data[offset : offset + CHUNK_BYTES])
         await response.write_eof()
-    except (ConnectionError, TimeoutError):
+    except ConnectionError, TimeoutError:
         response.force_close()
         if request.transport is not None:
             request.transport.abort()

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raftchaos.common import limits
 from raftchaos.proxy.calls.toxic import CallToxic
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 from raftchaos.proxy.spec.fault_parameters import ProxyParameters
 
-ConnectionFaultT = TypeVar("ConnectionFaultT", bound=TrafficFault)
 
-
-class ConnectionToxic(Toxic, Generic[ConnectionFaultT]):
+class ConnectionToxic[ConnectionFaultT: TrafficFault](Toxic):
     """The state of a `ConnectionFault` on one connection."""
 
     __slots__ = ("connection_number", "fault")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import ClassVar, Final, Generic, TypeVar
+from typing import ClassVar, Final
 
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
@@ -15,8 +15,6 @@ from raftchaos.proxy.spec.fault_parameters import ProxyParameters
 
 _REASON_PHRASES = {status.value: status.phrase for status in HTTPStatus}
 PLAIN_TEXT: Final = "text/plain; charset=utf-8"
-
-HttpFaultT = TypeVar("HttpFaultT", bound="HttpFault")
 
 
 class HttpFault(TrafficFault):
@@ -61,7 +59,7 @@ def reason_phrase(status: int) -> str:
     return _REASON_PHRASES.get(status, "Error")
 
 
-class HttpToxic(Toxic, Generic[HttpFaultT]):
+class HttpToxic[HttpFaultT: "HttpFault"](Toxic):
     """The state of an `HttpFault` on one connection."""
 
     __slots__ = ("_connection_number", "_request_number", "client", "fault")

@@ -163,7 +163,7 @@ class Http2Bridge(asyncio.Protocol):
                 if len(output) + self._transport.get_write_buffer_size() > _MAX_BUFFERED_BYTES:
                     raise Http2ParseError("the service's response is too large after decoding")
         # ValueError also covers its subclass Http2ParseError.
-        except (ValueError, KeyError, struct.error, h11.ProtocolError):
+        except ValueError, KeyError, struct.error, h11.ProtocolError:
             has_failed = True
         if output:
             self._endpoint.data_received(bytes(output))

@@ -132,7 +132,8 @@ def _field_updates(statement: Statement) -> list[_FieldUpdate]:
 def _stage_updates(stage: object) -> Iterator[_FieldUpdate]:
     """Yield the updates of a pipeline's stage. The operator "" stands for one that is not understood."""
     fields = (stage.get("$set") or stage.get("$addFields")) if isinstance(stage, dict) else None
-    for path, value in fields.items() if isinstance(fields, dict) else [("", {})]:
+    values_by_path: dict[str, object] = fields if isinstance(fields, dict) else {"": {}}
+    for path, value in values_by_path.items():
         if not isinstance(value, dict | list) and (value == "$$NOW" or not str(value).startswith("$")):
             yield _FieldUpdate("$set", path, value)
             continue

@@ -42,7 +42,7 @@ def read_write(command: MongoDbCommand) -> Write | None:
     collection = command.name.partition(" ")[2]
     try:
         return _read_write(command, collection) if collection and command.fields else None
-    except (ProtocolError, ArithmeticError):  # The latter stands for an invalid decimal number.
+    except ProtocolError, ArithmeticError:  # The latter stands for an invalid decimal number.
         return None
 
 
@@ -98,7 +98,7 @@ def read_access(command: MongoDbCommand) -> Access:
     try:
         query = query or next((statement.query for statement in command.statements()), None)
         conditions = tuple(itertools.islice(_conditions(collection, query), MAX_CONDITIONS))
-    except (ProtocolError, ArithmeticError):
+    except ProtocolError, ArithmeticError:
         conditions = ()
     if command.kind is CallKind.WRITE and not stages:
         return Access(tables_written=(collection,), conditions=conditions)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cached_property
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -41,19 +41,17 @@ from raftchaos.scan.model.roles import Role
 UNFINISHED_KINDS: Final = (AnomalyKind.MISSING, AnomalyKind.OVERWRITTEN, AnomalyKind.UNBALANCED)
 """The kinds of anomaly that further work could still repair."""
 
-_Baseline_co = TypeVar("_Baseline_co", bound=Baseline, covariant=True)
 
-
-class Comparison(Generic[_Baseline_co]):
+class Comparison[BaselineT: Baseline]:
     """The anomalies of one trial.
 
     Args:
         takes_effect_once: Whether all copies together may do only as much as one, as with an idempotency key.
     """
 
-    def __init__(self, history: History, baseline: _Baseline_co, *, takes_effect_once: bool = False) -> None:
+    def __init__(self, history: History, baseline: BaselineT, *, takes_effect_once: bool = False) -> None:
         self.history = history
-        self.baseline = baseline
+        self.baseline: Final = baseline
         self.run = baseline.result_of(history)
         orders = baseline.orders_for(self.run)
         self.orders = orders[:1] if takes_effect_once else orders

@@ -10,7 +10,6 @@ import math
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import TypeVar
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.history.effects import Effects, count_calls
@@ -23,9 +22,6 @@ from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import Background, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import Transaction, returns_data, split_transactions
-
-_Run = TypeVar("_Run")
-_Value = TypeVar("_Value", bound=Hashable)
 
 
 class Run:
@@ -175,7 +171,7 @@ Order = Sequence[Run]
 """The serial runs in which the same requests were sent in the same order. There is at least one."""
 
 
-def agreed(runs: Iterable[_Run], observe: Callable[[_Run], _Value | None]) -> _Value | None:
+def agreed[AnyRun, Value: Hashable](runs: Iterable[AnyRun], observe: Callable[[AnyRun], Value | None]) -> Value | None:
     """Return what is observed in all of some runs, or None if they differ or do not show it."""
     observations = set(map(observe, runs))
     return observations.pop() if len(observations) == 1 else None

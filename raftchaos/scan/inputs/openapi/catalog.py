@@ -48,7 +48,7 @@ def is_same_collection(first: str, second: str) -> bool:
     """Return whether two routes differ at most in their verbs and their number, as `/users` and `/user/add` do."""
     first_words = list(itertools.chain(*_segments_of(first)))
     second_words = list(itertools.chain(*_segments_of(second)))
-    return len(first_words) == len(second_words) and all(map(is_same_word, first_words, second_words))
+    return len(first_words) == len(second_words) and all(map(is_same_word, first_words, second_words, strict=False))
 
 
 def is_same_noun(first: Words, second: Words) -> bool:
@@ -58,7 +58,7 @@ def is_same_noun(first: Words, second: Words) -> bool:
 
 def _distance(route: str, near: str) -> tuple[int, int]:
     """Return a sort key that prefers the routes which share most leading segments with `near`, and then short ones."""
-    shared_segments = itertools.takewhile(bool, map(str.__eq__, route.split("/"), near.split("/")))
+    shared_segments = itertools.takewhile(bool, map(str.__eq__, route.split("/"), near.split("/"), strict=False))
     return -len(list(shared_segments)), len(route)
 
 

@@ -155,7 +155,7 @@ def parse_document(content: bytes | str, source: str) -> Document:
             document = json.loads(content)
         except ValueError:
             document = yaml.load(content, Loader=_YAML_LOADER)
-    except (yaml.YAMLError, ValueError, RecursionError):
+    except yaml.YAMLError, ValueError, RecursionError:
         document = None
     document = as_mapping(document)
     if not ("openapi" in document or "swagger" in document) or not as_mapping(document.get("paths")):

@@ -99,7 +99,7 @@ def parse_json(body: str) -> Any:
     """Return the content of a JSON body, or None if it is something else."""
     try:
         return json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

@@ -53,7 +53,7 @@ def refusal_text(body: str) -> str:
         # Beside a message, `name` and `title` describe the error. Without one, all keys may be fields.
         has_only_fields = isinstance(content, dict) and content.keys().isdisjoint((*_MESSAGE_KEYS, "status"))
         parts = list(_message_parts("", content, depth=int(has_only_fields)))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         parts = [] if body.lstrip().startswith("<") else [body]
     # A long message is often there twice. A short one such as "required" may concern another field.
     distinct = (part for index, part in enumerate(parts[:_MAX_PARTS]) if len(part) < _LONG or part not in parts[:index])

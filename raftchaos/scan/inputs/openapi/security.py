@@ -299,7 +299,7 @@ def find_token(body: str) -> IssuedToken | None:
     """Return the access token in a JSON body, with the lifetime that the body or the token states."""
     try:
         level: list[tuple[str, Any]] = [("$", json.loads(body))]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if isinstance(text := level[0][1], str):
         return IssuedToken(text, "$", lifetime_of(text))

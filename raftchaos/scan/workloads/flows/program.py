@@ -194,7 +194,7 @@ class ProgramRequest:
                 response = await send_request(self.relayed)
         except TimeoutError:
             return failure_outcome(ResponseTimeout(timeout or 0.0), status=None), None
-        except (OSError, h11.ProtocolError):
+        except OSError, h11.ProtocolError:
             return Outcome(OutcomeKind.NO_CONNECTION, detail="the service sent no complete response"), None
         status = response.head.status_code
         if status < HTTPStatus.BAD_REQUEST:  # An error page may name the operators.

@@ -36,7 +36,7 @@ async def send_plainly(access: ProbeAccess, plan: RequestPlan, request: HttpRequ
     try:
         async with asyncio.timeout(_TIMEOUT_SECONDS):
             return await ServiceClient(access).send(plan, request)
-    except (TimeoutError, ServiceUnreachableError, ProbeUnavailableError):
+    except TimeoutError, ServiceUnreachableError, ProbeUnavailableError:
         return None
 
 

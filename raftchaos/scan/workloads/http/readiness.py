@@ -83,7 +83,7 @@ async def server_header(origin: str) -> str | None:
             session.options(origin, allow_redirects=False) as response,
         ):
             return response.headers.get("Server")
-    except (aiohttp.ClientError, TimeoutError):
+    except aiohttp.ClientError, TimeoutError:
         return None
 
 

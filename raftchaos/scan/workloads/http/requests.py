@@ -226,7 +226,7 @@ class HttpScanRequest:
         try:
             async with asyncio.timeout(timeout):
                 return await self.session.send(request, is_anonymous=is_anonymous)
-        except (TimeoutError, ProbeUnavailableError, ServiceUnreachableError):
+        except TimeoutError, ProbeUnavailableError, ServiceUnreachableError:
             return None
 
     async def render(self, iteration: Iteration, position: int) -> HttpRequest | None:

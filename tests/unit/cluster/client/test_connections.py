@@ -60,7 +60,7 @@ class Listener:
                     self.half_sent.set()
                 else:
                     writer.write(http_response(path) + (http_response("another") if path == "/more" else b""))
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()

@@ -137,7 +137,7 @@ def main(options: AttackOptions) -> None:
         try:
             attempt()
             succeeded.append(name)
-        except (OSError, MemoryError, RuntimeError, ValueError):
+        except OSError, MemoryError, RuntimeError, ValueError:
             continue
     extra_syscalls = [] if options["without"] == "system_calls" else unexpected_syscalls()
     os.write(1, json.dumps({"missing": missing, "got": succeeded, "left": extra_syscalls}).encode())

@@ -60,7 +60,7 @@ def requests_by_cause(findings: Sequence[Finding]) -> list[list[str]]:
     ],
 )
 def test_an_ignored_commit_is_one_finding_for_each_line(lines: list[int | None], expected: list[list[str]]) -> None:
-    assert requests_by_cause(list(map(ignored, TABLES, lines))) == expected
+    assert requests_by_cause(list(map(ignored, TABLES, lines, strict=False))) == expected
 
 
 def test_the_findings_of_shards_keep_their_lines_apart() -> None:

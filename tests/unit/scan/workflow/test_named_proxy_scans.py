@@ -26,7 +26,7 @@ async def test_a_named_proxy_without_a_connection_prevents_a_pass(monkeypatch: p
         async def respond(_: web.BaseRequest) -> web.Response:
             try:
                 is_good = await get_status(used.listen) == 200
-            except (OSError, IndexError):
+            except OSError, IndexError:
                 is_good = False
             return web.Response(status=200 if is_good else 503)
 
