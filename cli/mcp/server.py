@@ -67,6 +67,8 @@ Variables = Annotated[dict[str, Any], Field(description="values for the variable
 TaskId = Annotated[str, Field(description="id of a task")]
 Reason = Annotated[str, Field(description="the reason, which is recorded in the audit trail")]
 
+type _Tool = Callable[..., Awaitable[object]]
+
 
 def make_server(client: Client, *, allow_run: bool, scan_tools: ScanTools | None = None) -> MCPServer[Any]:
     """Return an MCP server whose tools use `client`.
@@ -80,7 +82,7 @@ def make_server(client: Client, *, allow_run: bool, scan_tools: ScanTools | None
         log_level="WARNING",
     )
     tools = Tools(client)
-    read_only_tools = (
+    read_only_tools: tuple[_Tool, ...] = (
         tools.status,
         tools.list_nodes,
         tools.list_faults,
@@ -96,7 +98,8 @@ def make_server(client: Client, *, allow_run: bool, scan_tools: ScanTools | None
         server.add_tool(_with_tool_errors(read_only_tool), annotations=ToolAnnotations(read_only_hint=True))
     if allow_run:
         scans = () if scan_tools is None else (scan_tools.scan, scan_tools.replay)
-        for tool in (tools.run, tools.cancel, tools.halt, *scans):
+        acting_tools: tuple[_Tool, ...] = (tools.run, tools.cancel, tools.halt, *scans)
+        for tool in acting_tools:
             server.add_tool(
                 _with_tool_errors(tool), annotations=ToolAnnotations(read_only_hint=False, destructive_hint=True)
             )
