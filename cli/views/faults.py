@@ -66,8 +66,13 @@ def show_type(name: str, output: str) -> None:
     lines = [f"[bold]{name}[/] ({data['kind']}): {escape(data['summary'])}"]
     for requirement_name in fault.needs:
         requirement = capabilities.REQUIREMENTS[requirement_name]
-        missing_reason = capabilities.check_requirement(requirement_name)
-        availability = f"[red]{escape(missing_reason)}[/] ({escape(requirement.remedy)})" if missing_reason else "here"
+        problem, obstacle = capabilities.examine(requirement_name)
+        if problem:
+            availability = f"[red]{escape(problem)}[/] ({escape(requirement.remedy)})"
+        elif obstacle:
+            availability = f"not tried ({escape(obstacle)})"
+        else:
+            availability = "here"
         lines.append(f"needs {escape(requirement.meaning)}: {availability}")
     if fault.protocol:
         lines.append(f"works on {escape(fault.protocol)} streams")

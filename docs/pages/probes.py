@@ -60,7 +60,8 @@ through restarts. Once a second, it records:
 - **Messages and connections** of each link, by their sizes alone, so TLS makes no difference.
 
 The peer needs `nft`, `CAP_NET_ADMIN` and `CAP_SYS_ADMIN`. As for a fault, the service needs a network namespace, a
-cgroup or a user of its own, and a pod must allow faults. Otherwise the result is unknown, and says why.
+cgroup or a user of its own, and a pod must allow faults. Otherwise the result is unknown, and says why. If a target
+lacks `nft` or a feature of the kernel, the experiment is refused.
 
 The probe sees only TCP, so neither Unix sockets nor UDP. It does not see the answers in HTTPS or HTTP/2, or those
 that a sidecar passes on over a pod's loopback. An answer that breaks off after its status line counts as good. Times
