@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
+from raftchaos.cli.experiment_folder import API_GROUP_MARKER, DOCUMENT_SUFFIXES, SkipReason, read_folder
 from raftchaos.cli.views.output import add_peer_option, print_note, sanitize, typed_arguments, typed_command
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument, RaftchaosError, UsageError
@@ -32,9 +33,11 @@ if TYPE_CHECKING:
     from raftchaos.experiments.results.report import TaskReport
     from raftchaos.experiments.validation.loader import Document
 
-DOCUMENT_SUFFIXES = (".yaml", ".yml", ".json")
-_API_GROUP_MARKER = b"raftchaos.io/"
-"""The `apiVersion` prefix found in every raftchaos document, but not in a peer's configuration."""
+_SKIP_REASONS = {
+    SkipReason.OTHER_DOCUMENT: "which has neither the apiVersion nor the kind of a raftchaos document",
+    SkipReason.OTHER_SUFFIX: f"because its name ends in none of {', '.join(DOCUMENT_SUFFIXES)}",
+    SkipReason.LINKED_FOLDER: "which is a link to a folder; name it to include it",
+}
 _INIT_HINT = "create your first experiments with `raftchaos init`"
 
 FILES_ARGUMENT = click.argument("files", metavar="FILE…", nargs=-1, required=True, type=click.Path(path_type=Path))
@@ -113,7 +116,7 @@ def _read_application(file: str) -> bytes:
         text = read_regular_file(Path(file), limits.MAX_DOCUMENT_BYTES + 1)
     except (OSError, ValueError) as error:  # A null character in the path raises ValueError.
         raise UsageError(f"{file} cannot be read ({getattr(error, 'strerror', None) or error})") from None
-    if _API_GROUP_MARKER not in text:
+    if API_GROUP_MARKER not in text:
         raise UsageError(f"{file} is not a raftchaos document")
     return text
 
@@ -135,7 +138,7 @@ def _reject_peer_config(texts: Iterable[tuple[str, bytes]]) -> None:
     """Raise `UsageError` if a file is a peer's configuration, which `raftchaos init` writes beside the experiments."""
     from raftchaos.peer.config import read_config
 
-    for file in (Path(name) for name, text in texts if _API_GROUP_MARKER not in text):
+    for file in (Path(name) for name, text in texts if API_GROUP_MARKER not in text):
         try:
             peer_config = file.is_file() and read_config(file)
         except RaftchaosError:
@@ -204,17 +207,17 @@ def _read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
 
 
 def _read_folder(folder: Path) -> list[tuple[str, bytes]]:
-    """Read the files below `folder` that contain raftchaos documents, sorted by name and without hidden files.
+    """Read the raftchaos documents below `folder`, and warn about each file or link that might have been one.
 
     Raises:
-        UsageError: The folder contains no raftchaos document.
+        UsageError: The folder contains no raftchaos document, or something in it cannot be read.
     """
-    files = (file for file in sorted(folder.rglob("*")) if file.suffix in DOCUMENT_SUFFIXES and file.is_file())
-    visible_files = (file for file in files if not any(part.startswith(".") for part in file.relative_to(folder).parts))
-    texts = [(name, text) for name, text in map(_read_path, visible_files) if _API_GROUP_MARKER in text]
-    if not texts:
+    contents = read_folder(folder)
+    for path, reason in contents.skipped.items():
+        print_note(sanitize(f"warning: skipped {path}, {_SKIP_REASONS[reason]}"))
+    if not contents.texts:
         raise UsageError(f"found no experiment in {folder}", hint=_INIT_HINT)
-    return texts
+    return [(str(file), text) for file, text in contents.texts.items()]
 
 
 def _read_path(path: Path) -> tuple[str, bytes]:
