@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -12,12 +13,13 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.views.objective_insights import findings_lines
 from raftchaos.cli.views.output import escape, show, table
-from raftchaos.common.errors import InvalidDocument, Unreachable, UsageError
+from raftchaos.common.errors import Conflict, InvalidDocument, Unreachable, UsageError
 
 if TYPE_CHECKING:
     from raftchaos.analytics.resources.catalog import Catalog
     from raftchaos.analytics.results.resources import Discovery, SeriesValue
-    from raftchaos.cluster.messages.objectives import SavedObjectives
+    from raftchaos.cluster.client import Client
+    from raftchaos.cluster.messages.objectives import ObjectiveView, SavedObjectives
 
 _DEFAULT_GROUP: Final = "discovered"
 
@@ -55,14 +57,18 @@ def command() -> None:
     help="Set the limit of a resource, such as disks=80% or, in days, certificates=14; repeatable. Later runs keep it.",
 )
 @click.option(
-    "--skip", multiple=True, metavar="NAME", help="Leave out a resource, and remove its objective; repeatable."
+    "--skip",
+    multiple=True,
+    metavar="NAME",
+    help="Leave out a resource, and remove its objective; repeatable. Later runs keep that.",
 )
+@click.option("--include", "included", multiple=True, metavar="NAME", help="Stop skipping a resource; repeatable.")
 @click.option(
     "--catalog",
     "catalog_file",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="A file with `resources` of your own, `limits`, and names to `skip`.",
+    help="A file with `resources` of your own, `limits`, and names to `skip`. Later runs keep them.",
 )
 @click.option(
     "--group",
@@ -70,6 +76,7 @@ def command() -> None:
     metavar="NAME",
     help="Use a separate group, as for a second Prometheus. The names of its objectives begin with NAME.",
 )
+@click.option("--moved", is_flag=True, help="The group's Prometheus has moved to this address.")
 @_secret_header_option
 @_ca_file_option
 @client_options
@@ -78,8 +85,10 @@ def discover(
     saves: bool,
     limits: tuple[str, ...],
     skip: tuple[str, ...],
+    included: tuple[str, ...],
     catalog_file: Path | None,
     group: str,
+    moved: bool,
     secret_headers: tuple[str, ...],
     ca_file: str | None,
     peers: str,
@@ -93,27 +102,44 @@ def discover(
     Example:
       raftchaos objective discover --prometheus http://prometheus:9090 --apply
     """
+    from raftchaos.analytics.resources.catalog import Catalog, merge_catalogs
+    from raftchaos.analytics.resources.discovery import choices_to_store
     from raftchaos.cli.views.resources import describe_discovery
 
     server = PrometheusSource(url, "up", dict(map(_parse_secret_header, secret_headers)), ca_file)
     _validate_options(Objective(name=_DEFAULT_GROUP, kind=ObjectiveKind.SATURATION, source=server))
-    catalog = _read_catalog(catalog_file, limits, skip)
+    given = _read_catalog(catalog_file, limits, skip)
     name_prefix = "" if group == _DEFAULT_GROUP else f"{group}-"
+
+    def with_choices(stored: Catalog) -> Catalog:
+        return merge_catalogs(stored, given, replaces_entries=catalog_file is not None, included=included)
+
+    async def discover_at_peer(client: Client) -> tuple[Catalog, Discovery]:
+        listed = await client.objectives_and_catalogs()
+        if saves and not moved:
+            _check_server_of_group(listed.objectives, group, url)
+        catalog = with_choices(listed.catalogs.get(group, Catalog()))
+        return catalog, await client.discover_resources(server, catalog, group, name_prefix)
+
     try:
-        discovery = call_peer(peers, lambda client: client.discover_resources(server, catalog, group, name_prefix))
+        catalog, discovery = call_peer(peers, discover_at_peer)
     except Unreachable:
         if saves or secret_headers or ca_file:
             raise
+        catalog = with_choices(Catalog())
         discovery = _discover_without_peer(server, catalog, name_prefix)
     parts = describe_discovery(discovery)
+    if catalog.skip:
+        parts.append(f"Skipped, until you give --include NAME: {escape(', '.join(catalog.skip))}.")
     if not saves:
         if discovery.objectives():
             parts.append("Nothing was saved. Add --apply to have the peers forecast these.")
         show(output, {"discovery": discovery}, *parts)
         return
-    # Forgetting `--catalog` must not end the warnings about its resources.
+    # The warnings about a resource end only when the user says so, and not because a file lacks its entry.
     objectives = [*discovery.objectives(), *discovery.without_entry]
-    saved = call_peer(peers, lambda client: client.save_objectives(objectives, group=group))
+    choices = choices_to_store(catalog, discovery, name_prefix)
+    saved = call_peer(peers, lambda client: client.save_objectives(objectives, group=group, catalog=choices))
     parts += _describe_changes(saved)
     if saved.added:
         parts.append("Within a few minutes, `raftchaos status` lists what will run out next.")
@@ -236,6 +262,17 @@ def remove(name: str, peers: str, output: str) -> None:
     """
     call_peer(peers, lambda client: client.remove_objective(name))
     show(output, {"removed": name}, f"removed {escape(name)}")
+
+
+def _check_server_of_group(views: Sequence[ObjectiveView], group: str, url: str) -> None:
+    """Raise `Conflict` if a group watches another Prometheus, whose objectives a discovery would replace."""
+    sources = [view.objective.source for view in views if view.group == group]
+    urls = {source.url.rstrip("/") for source in sources if isinstance(source, PrometheusSource)}
+    if urls and url.rstrip("/") not in urls:
+        raise Conflict(
+            f"the group {group} watches the Prometheus at {min(urls)}, whose warnings would end",
+            hint="for a second Prometheus, choose another group with --group NAME; for a new address, add --moved",
+        )
 
 
 def _read_catalog(file: Path | None, limits: tuple[str, ...], skip: tuple[str, ...]) -> Catalog:

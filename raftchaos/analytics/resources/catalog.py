@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import math
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -87,6 +87,27 @@ class Catalog(SpecModel):
             if count > 1:
                 return InvalidValue(f"each name once, but {count} resources are named {name}")
         return None
+
+
+def merge_catalogs(stored: Catalog, given: Catalog, *, replaces_entries: bool, included: Sequence[str] = ()) -> Catalog:
+    """Return the choices of earlier discoveries together with those that the user makes now.
+
+    Args:
+        replaces_entries: Whether the user has given a file, whose entries then take the place of the stored ones.
+        included: The names that are no longer to be skipped.
+
+    Raises:
+        UsageError: One of these names has no entry.
+    """
+    resources = given.resources if replaces_entries else stored.resources
+    names = {entry.name for entry in (*built_in_entries(), *resources)}
+    stored_limits = {name: limit for name, limit in stored.limits.items() if name in names}
+    skipped = dict.fromkeys([*(name for name in stored.skip if name in names), *given.skip])
+    for name in included:
+        if name not in names:
+            raise UsageError(f"found the resource {name!r:.100}, expected one of: {', '.join(sorted(names))}")
+        skipped.pop(name, None)
+    return Catalog(resources=resources, limits=stored_limits | given.limits, skip=list(skipped))
 
 
 class DiscoveryFile(PrometheusAccess):

@@ -70,6 +70,13 @@ async def discover(server: PrometheusSource, catalog: Catalog, group: Group, run
     return Discovery(resources=tuple(resources), without_entry=without_entry)
 
 
+def choices_to_store(catalog: Catalog, discovery: Discovery, name_prefix: str) -> Catalog:
+    """Return a catalog without the limits that objectives now hold. The user may change those there."""
+    with_objectives = {resource.name for resource in discovery.resources if resource.objectives}
+    open_limits = {name: limit for name, limit in catalog.limits.items() if name_prefix + name not in with_objectives}
+    return replace(catalog, limits=open_limits)
+
+
 def _members_of(entry_name: str, group: Group) -> list[Objective]:
     """Return the saved objective of an entry, or those of its parts."""
     pattern = re.compile(rf"{re.escape(group.name_prefix + entry_name)}(-part-\d+)?")

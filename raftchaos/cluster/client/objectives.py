@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from raftchaos.analytics.resources.catalog import Catalog
     from raftchaos.analytics.results.resources import Discovery, SeriesValue
     from raftchaos.analytics.spec.objective import Objective, PrometheusSource
-    from raftchaos.cluster.messages.objectives import ObjectiveView, SavedObjectives
+    from raftchaos.cluster.messages.objectives import Objectives, ObjectiveView, SavedObjectives
 
 _CHECK_TIMEOUT_SECONDS: Final = 90.0
 """The time for a slow query, at the peer and then at the other peers."""
@@ -27,7 +27,13 @@ class ObjectiveCalls(ClientBase):
     """The methods of `Client` for objectives."""
 
     async def save_objectives(
-        self, objectives: Sequence[Objective], *, may_replace: bool = True, group: str | None = None, check: bool = True
+        self,
+        objectives: Sequence[Objective],
+        *,
+        may_replace: bool = True,
+        group: str | None = None,
+        check: bool = True,
+        catalog: Catalog | None = None,
     ) -> SavedObjectives:
         """Save objectives, all or none, and return what has changed. This also resumes suspended ones.
 
@@ -35,19 +41,25 @@ class ObjectiveCalls(ClientBase):
             may_replace: Whether an objective replaces a different one of the same name, instead of raising Conflict.
             group: A name for this set of objectives. Those that were in the group, and are missing now, are removed.
             check: Whether each new query must work now.
+            catalog: The choices for later discoveries, which replace those that are stored with the group.
         """
         from raftchaos.cluster.messages.objectives import ObjectivesBody, SavedObjectives
 
-        body = ObjectivesBody(objectives=list(objectives), may_replace=may_replace, group=group, check=check)
+        body = ObjectivesBody(
+            objectives=list(objectives), may_replace=may_replace, group=group, check=check, catalog=catalog
+        )
         timeout = _CHECK_TIMEOUT_SECONDS + _CHECK_SECONDS_PER_OBJECTIVE * len(objectives) if check else None
         return await self._post("/objectives", SavedObjectives, body, attempt_timeout=timeout)
 
     async def objectives(self) -> tuple[ObjectiveView, ...]:
         """Return all objectives with their node and their state, sorted by name."""
+        return (await self.objectives_and_catalogs()).objectives
+
+    async def objectives_and_catalogs(self) -> Objectives:
+        """Return all objectives, and the choices that discoveries have stored with their groups."""
         from raftchaos.cluster.messages.objectives import Objectives
 
-        response = await self._get("/objectives", Objectives, fresh=True, attempt_timeout=_LIST_TIMEOUT_SECONDS)
-        return response.objectives
+        return await self._get("/objectives", Objectives, fresh=True, attempt_timeout=_LIST_TIMEOUT_SECONDS)
 
     async def remove_objective(self, name: str) -> None:
         """Remove an objective. Raises NotFound if there is none of this name."""

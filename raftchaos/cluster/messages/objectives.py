@@ -6,6 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta, field
 
+from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.analytics.results.collection import CollectionState, QueryFindings
 from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.analytics.spec.objective import Objective, PrometheusSource
@@ -29,6 +30,8 @@ class ObjectivesBody(ApiRequestBody, frozen=True, kw_only=True):
     """If set, the objectives become this group, and its other objectives are removed."""
     check: Flag = True
     """Whether each new query must work now. Otherwise, one that does not work is saved, and is unknown."""
+    catalog: Catalog | None = None
+    """The user's choices for discoveries, to be stored with the group. If null, the stored ones stay."""
 
 
 class SavedObjectives(ApiResponse, frozen=True, kw_only=True):
@@ -65,6 +68,8 @@ class Objectives(ApiResponse, frozen=True, kw_only=True):
     """All objectives, sorted by name."""
 
     objectives: tuple[ObjectiveView, ...]
+    catalogs: dict[str, Catalog] = field(default_factory=dict)
+    """The user's choices for discoveries, by the name of the group."""
 
 
 class QueryBody(ApiRequestBody, frozen=True):

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.planning import capability
 from raftchaos.cluster.state_machine import results
+from raftchaos.cluster.state_machine.objectives import catalog_bytes
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
@@ -283,6 +284,7 @@ def used_bytes(state: ClusterState) -> int:
     schedule_bytes = sum(max_schedule_bytes(schedule) for schedule in state.schedules.values())
     freeze_bytes = sum(len(pack(freeze)) for freeze in state.freezes.values())
     objective_bytes = sum(stored.max_bytes for stored in state.objectives.values())
+    objective_bytes += sum(map(catalog_bytes, state.catalogs.values()))
     return node_bytes + task_bytes + unreverted_run_bytes + schedule_bytes + freeze_bytes + objective_bytes
 
 

@@ -25,6 +25,7 @@ from typing import Any, ClassVar, Final
 
 from msgspec import Raw, Struct, field
 
+from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
 from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
@@ -467,6 +468,8 @@ class SaveObjectives(Command, frozen=True):
     """If set, the objectives become this group, and its other objectives are removed."""
     series_counts: dict[str, Count] = field(default_factory=dict)
     """The number of series of each objective whose query was checked, by name."""
+    catalog: Catalog | None = None
+    """If set, the choices for discoveries that replace those of the group."""
 
 
 class DropObjective(Command, frozen=True):

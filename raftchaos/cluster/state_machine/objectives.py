@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.analytics.spec.objective import Objective, PrometheusSource
 from raftchaos.cluster.state_machine.access import Access
 from raftchaos.common import limits
@@ -103,6 +104,11 @@ class StoredObjective(Record, frozen=True, kw_only=True):
     def accepts_report_from(self, node: str, nodes: Mapping[str, Node]) -> bool:
         """Return whether a node is a candidate or could become one. Any other node need not test its access."""
         return node in self.candidates or len(self.live_candidates(nodes)) < MAX_CANDIDATES
+
+
+def catalog_bytes(catalog: Catalog | None) -> int:
+    """Return the size in a snapshot of the choices that are stored with a group, and of the group's name."""
+    return 0 if catalog is None or catalog == Catalog() else limits.MAX_NAME_LENGTH + 2 + len(pack(catalog))
 
 
 def is_live(node: Node) -> bool:

@@ -14,6 +14,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, Struct, field
 
+from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.cluster.state_machine import task_summary
 from raftchaos.cluster.state_machine.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
 from raftchaos.cluster.state_machine.autopilot import AutopilotState
@@ -120,6 +121,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     task_revisions: _Counts = field(default_factory=dict)
     autopilot: AutopilotState = field(default_factory=AutopilotState)
     cells: tuple[StoredCell, ...] = ()
+    catalogs: dict[str, Catalog] = field(default_factory=dict)
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -161,6 +163,7 @@ def pack(snapshot: Snapshot) -> bytes:
             schedules=_values_sorted_by_key(state.schedules),
             freezes=_values_sorted_by_key(state.freezes),
             objectives=_values_sorted_by_key(state.objectives),
+            catalogs=state.catalogs,
             task_revisions=state.task_revisions,
             autopilot=state.autopilot,
             cells=tuple(state.cells.values()),
@@ -249,6 +252,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         schedules=_index_by("name", stored.schedules),
         freezes=_index_by("id", stored.freezes),
         objectives=_index_by("name", stored.objectives),
+        catalogs=stored.catalogs,
         task_revisions=stored.task_revisions,
         autopilot=stored.autopilot,
         cells=_index_by("key", stored.cells),

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from msgspec import field
 
+from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.cluster.state_machine.access import Access
 from raftchaos.cluster.state_machine.autopilot import AutopilotState
 from raftchaos.cluster.state_machine.notices import Notice
@@ -53,6 +54,8 @@ class ClusterState(ExecutionState, frozen=True):
     freezes: dict[str, Freeze] = field(default_factory=dict)
     """The periods during which no task is accepted, by ID."""
     objectives: dict[str, StoredObjective] = field(default_factory=dict)
+    catalogs: dict[str, Catalog] = field(default_factory=dict)
+    """The user's choices for the discovery of resources, by the name of the group of objectives."""
     outcome_counts: dict[str, int] = field(default_factory=dict)
     """The number of finished tasks, for metrics. Each key has the form "<verdict or status>/<coordination mode>"."""
     access: Access = field(default_factory=Access)

@@ -168,6 +168,34 @@ def test_repeating_keeps_the_group_current_and_the_changes_of_the_user(
     wait_until(lambda: prometheus.query('redis_connected_clients{instance="a"}'), 120, "the exporter is back")
 
     assert "cert-manager" not in apply("--skip=cert-manager")
+    assert "cert-manager" not in apply()
+    assert "cert-manager" in apply("--include=cert-manager")
+    assert "cert-manager" not in apply("--skip=cert-manager")
     assert add_objective(peer, "cert-manager", prometheus.url, "queue_length", "--below=500").returncode == 0
-    assert apply()["cert-manager"] == 500
+    assert apply("--include=cert-manager")["cert-manager"] == 500
     assert apply("--group=eu").keys() == {*expected, "eu-cert-manager", "eu-redis-clients"}
+
+
+def test_a_group_keeps_its_server_and_the_users_entries(
+    prometheus: PrometheusServer, cluster: Cluster, tmp_path: Path
+) -> None:
+    cluster.start(1)
+    (peer,) = cluster.running()
+
+    def apply(url: str, *options: str, code: int = 0) -> dict[str, Any]:
+        result = peer.cli("objective", "discover", "--prometheus", url, SECRET_OPTION, "--apply", *options)
+        assert result.returncode == code, result.stderr
+        return {name: view["objective"] for name, view in listed_objectives(peer).items()}
+
+    give_secret(peer, prometheus.port)
+    catalog = tmp_path / "catalog.yaml"
+    catalog.write_text("resources: [{name: redis-clients, labels: [], used: queue_length, capacity: 1000}]")
+    first = apply(prometheus.url, f"--catalog={catalog}")
+    assert "queue_length" in first["redis-clients"]["source"]["query"]
+    assert apply(prometheus.url) == first
+
+    with PrometheusServer(tmp_path, {"queue_length": constant(1)}, history_seconds=60) as other:
+        other.wait_for_scrapes(1)
+        give_secret(peer, other.port)
+        assert apply(other.url, code=5) == first
+        assert apply(other.url, "--moved")["redis-clients"]["source"]["url"] == other.url

@@ -4,11 +4,19 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.analytics.spec.objective import Objective, PrometheusSource
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands, results
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.objectives import MAX_CANDIDATES, ObjectiveAccess, StoredObjective, assign, is_live
+from raftchaos.cluster.state_machine.objectives import (
+    MAX_CANDIDATES,
+    ObjectiveAccess,
+    StoredObjective,
+    assign,
+    catalog_bytes,
+    is_live,
+)
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common import limits
 from raftchaos.common.hints import InspectWith
@@ -33,6 +41,9 @@ def save_objectives(transaction: Transaction, command: commands.SaveObjectives) 
         )
     previous_bytes = sum(stored.max_bytes for stored in previous.values())
     extra_bytes = sum(stored.max_bytes for stored in updated.values()) - previous_bytes
+    if command.group is not None and command.catalog is not None:
+        previous_catalog = transaction.catalogs.get(command.group)
+        extra_bytes += catalog_bytes(command.catalog) - catalog_bytes(previous_catalog)
     if extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(
             results.REFUSED,
@@ -43,7 +54,16 @@ def save_objectives(transaction: Transaction, command: commands.SaveObjectives) 
         transaction.objectives.drop(name)
     for objective in command.objectives:
         transaction.objectives.put(objective.name, updated[objective.name])
+    if command.group is not None and command.catalog is not None:
+        _store_catalog(transaction, command.group, command.catalog)
     return results.ok()
+
+
+def _store_catalog(transaction: Transaction, group: str, catalog: Catalog) -> None:
+    if catalog != Catalog():
+        transaction.catalogs.put(group, catalog)
+    elif group in transaction.catalogs:
+        transaction.catalogs.drop(group)
 
 
 def _check_definitions(transaction: Transaction, command: commands.SaveObjectives) -> CommandResult | None:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine.apply import transitions
 from raftchaos.cluster.state_machine.notices import Notice
@@ -113,6 +114,7 @@ class Transaction:
     freezes: CopyOnWriteDict[str, Freeze]
     """The periods during which no task is accepted."""
     objectives: CopyOnWriteDict[str, StoredObjective]
+    catalogs: CopyOnWriteDict[str, Catalog]
     cells: CopyOnWriteDict[CellKey, StoredCell]
 
     def __init__(self, base: ClusterState, context: EntryContext) -> None:

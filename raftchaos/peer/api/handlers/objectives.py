@@ -9,6 +9,7 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import replace
 
+from raftchaos.analytics.resources.catalog import Catalog, select_entries
 from raftchaos.analytics.results.collection import QueryCheck, QueryProblem, QueryProblemKind
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.analytics.spec.objective_file import validate_objectives
@@ -51,22 +52,31 @@ async def objectives(context: Context, request: web.Request) -> web.StreamRespon
         )
         for _, stored in sorted(read.state.objectives.items())
     )
-    return json_response(Objectives(objectives=views, **read.envelope))
+    return json_response(Objectives(objectives=views, catalogs=read.state.catalogs, **read.envelope))
 
 
 async def save_objectives(context: Context, request: web.Request) -> web.StreamResponse:
     """Add or replace objectives, all or none. Repeating the request has no effect."""
     body = await parse_body(request, ObjectivesBody)
     validate_objectives(body.objectives, DOCUMENT_SOURCE)
+    if body.catalog is not None:
+        if body.group is None:
+            raise UsageError("found a catalog without a group, expected both")
+        select_entries(body.catalog)
     # A request that changes nothing is not logged, so it must be compared with the current state.
     await await_write(context, context.services.read_barrier())
     changes = _find_changes(context.services.state.objectives, body, CALLER.get())
-    if changes.added or changes.changed or changes.removed:
+    stored_catalog = context.services.state.catalogs.get(body.group or "", Catalog())
+    if changes.added or changes.changed or changes.removed or body.catalog not in (None, stored_catalog):
         checks = await _check_new_queries(context, body) if body.check else {}
         series_counts = {name: check.series_count or 0 for name, check in checks.items()}
         changes = replace(changes, findings={name: check.findings for name, check in checks.items()})
         command = SaveObjectives(
-            body.objectives, may_replace=body.may_replace, group=body.group, series_counts=series_counts
+            body.objectives,
+            may_replace=body.may_replace,
+            group=body.group,
+            series_counts=series_counts,
+            catalog=body.catalog,
         )
         await await_write(context, context.services.execute(command))
     return json_response(replace(changes, **context.envelope_after_write))

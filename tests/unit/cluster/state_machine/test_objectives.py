@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.analytics.resources.catalog import Catalog, ResourceEntry
 from raftchaos.analytics.spec.objective import PrometheusSource, RecordedSource
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.replicated_log import CommittedEntry
@@ -15,6 +16,7 @@ from raftchaos.cluster.restore import prepare_restored_state
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.audit import summarize_command
+from raftchaos.cluster.state_machine.dedup import ResultCache
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.objectives import MAX_CANDIDATES, ObjectiveAccess, StoredObjective
 from raftchaos.common import limits
@@ -113,6 +115,17 @@ def test_a_group_loses_only_its_own_objectives(driver: StateMachineDriver) -> No
     save(driver, "kept", "dropped", group="shop")
     save(driver, "kept", group="shop")
     assert sorted(driver.state.objectives) == ["kept", "manual", "theirs"]
+
+
+def test_the_choices_of_a_group_are_stored_until_they_are_replaced(driver: StateMachineDriver) -> None:
+    entry = ResourceEntry(name="queue", labels=["name"], used="waiting", capacity="5")
+    catalog = Catalog(resources=[entry], limits={"queue": 0.5}, skip=["disks"])
+    driver.must(c.SaveObjectives([], group="shop", catalog=catalog))
+    save(driver, "a", group="shop")
+    stored = snapshot.unpack(snapshot.pack(snapshot.Snapshot(1, driver.state, ResultCache())))
+    assert stored.state.catalogs == {"shop": catalog}
+    driver.must(c.SaveObjectives([], group="shop", catalog=Catalog()))
+    assert not driver.state.catalogs
 
 
 @pytest.mark.parametrize(
