@@ -86,13 +86,18 @@ def call_peer[T](
         raise
 
 
-def name_remote_cluster(peers: str) -> None:
-    """Say which cluster is about to get faults, unless it is that of the user's peer on this machine."""
+def remote_addresses(peers: str) -> list[str]:
+    """Return the addresses of the cluster that `peers` selects, or none if it is that of the user's local peer."""
     from raftchaos.cli.contexts import credentials_for
     from raftchaos.common.identity.unix_socket import find_socket
 
     addresses, credentials = credentials_for(peers)
-    if credentials is not None and not any(map(find_socket, addresses)):
+    return [] if credentials is None or any(map(find_socket, addresses)) else list(addresses)
+
+
+def name_remote_cluster(peers: str) -> None:
+    """Say which cluster is about to get faults, unless it is that of the user's peer on this machine."""
+    if addresses := remote_addresses(peers):
         print_note(sanitize(f"Using the cluster at {', '.join(addresses)}."))
 
 

@@ -25,9 +25,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from raftchaos.cli.connection import remote_addresses
 from raftchaos.cli.contexts import TOKEN_VARIABLE, read_contexts
 from raftchaos.cli.options import is_peer_named
-from raftchaos.cli.project import find_config
+from raftchaos.cli.project import find_config, project_configs
 from raftchaos.common.errors import Conflict, Refused, Unreachable
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.identity.unix_socket import (
@@ -75,6 +76,7 @@ def ensure_peer(
         return peers
     plan = _PeerPlan.read(files)
     if plan.config is None and read_contexts():
+        _check_login_is_meant(peers, files)
         return peers
     with startup_lock(runtime_directory()):
         if plan.config is None and (address := _permanent_peer()):
@@ -123,6 +125,16 @@ class _PeerPlan:
         from raftchaos.common.system.files import is_locked
 
         return is_locked(self.settings.data_dir / "lock")
+
+
+def _check_login_is_meant(peers: str, files: Sequence[Path]) -> None:
+    """Raise `Refused` if a login would stand in for a project's peer, whose configuration is not trusted."""
+    if (configs := project_configs(files)) and (addresses := remote_addresses(peers)):
+        raise Refused(
+            f"other users can change {configs[0]} or one of its folders, so its peer is not started",
+            hint=f"if you trust them, start `raftchaos peer --config {shlex.quote(str(configs[0]))}`; "
+            f"for the cluster of your login, add --peer {addresses[0]}",
+        )
 
 
 def _permanent_peer() -> str | None:

@@ -30,18 +30,18 @@ def _private_gid() -> int | None:
     return group.gr_gid if is_private else None
 
 
-def find_config(files: Sequence[Path]) -> Path | None:
-    """Return the `peer.yaml` that `raftchaos init` wrote, or None if there is none.
-
-    The search covers the folder of the first experiment, the folders just above it, and `./chaos`. A file that other
-    users could replace is ignored.
-    """
+def project_configs(files: Sequence[Path]) -> list[Path]:
+    """Return each `peer.yaml` in the folder of the first experiment, the folders just above it, and `./chaos`."""
     folders = [Path("chaos").absolute()]
     if files:
         first_path = files[0].absolute()
         folders = [*([first_path] if first_path.is_dir() else []), *first_path.parents[:2], *folders]
-    candidates = (folder / "peer.yaml" for folder in folders)
-    config = next((file for file in candidates if file.is_file() and is_trusted(file)), None)
+    return [file for folder in folders if (file := folder / "peer.yaml").is_file()]
+
+
+def find_config(files: Sequence[Path]) -> Path | None:
+    """Return the first of the `project_configs` that no other user could replace, or None if there is none."""
+    config = next(filter(is_trusted, project_configs(files)), None)
     current_folder = Path.cwd()
     return (
         config.relative_to(current_folder) if config is not None and config.is_relative_to(current_folder) else config

@@ -235,6 +235,11 @@ def test_the_project_wins_over_a_login_whose_cluster_a_halt_still_reaches(laptop
         inject = "raftchaos fault inject cpu_load --set percent=1 --dry-run 2>&1"
         assert f"Using the cluster at {shared}." in laptop.type(inject)
 
+        config = laptop.folder / "chaos" / "peer.yaml"
+        config.chmod(0o666)
+        assert "other users can change" in laptop.type(f"{RUN} 2>&1", code=5)
+        config.chmod(0o644)
+
         assert "Using the cluster" not in laptop.type(f"{RUN} 2>&1")
         assert len(json.loads(laptop.type(f"raftchaos task list --peer 127.0.0.1:{laptop.api} -o json"))["tasks"]) == 1
         assert not json.loads(laptop.type(f"raftchaos task list --peer {shared} -o json"))["tasks"]
