@@ -64,7 +64,8 @@ install_wheels() {
 }
 
 install_other_files() {
-  echo /usr/local/lib/raftchaos > "$libraries/plugins.pth" # The folder for packages that add types of faults.
+  # The folder for packages that add types of faults. With a .pth file, Python would warn at every start if it is missing.
+  echo 'import sys; sys.path.append("/usr/local/lib/raftchaos")' > "$libraries/sitecustomize.py"
   install -d "$root/etc/raftchaos"
   install -D -m 755 -t "$root/usr/bin" "$sources/raftchaos"
   install -D -m 644 -t "$root/usr/lib/systemd/system" "$checkout/deploy/systemd/raftchaos.service"
