@@ -86,7 +86,11 @@ def read_yaml(
         if "cannot start any token" in actual and text.split("\n")[line - 1].lstrip(" ").startswith("\t"):
             actual = "a tab"
             expected = "spaces: YAML does not allow tabs at the beginning of a line"
-        syntax_problems.add(Origin(file, {(): line}), (), actual, InvalidSyntax(expected))
+        violation: Violation = InvalidSyntax(expected)
+        if "maximum nesting depth" in actual:  # The scanner looks ahead, so it can reach its own limit first.
+            actual = f"more than {limits.MAX_DOCUMENT_DEPTH} levels"
+            violation = SizeLimitExceeded("a less deeply nested document")
+        syntax_problems.add(Origin(file, {(): line}), (), actual, violation)
         # Drop the documents that are not mappings. A scalar or list that was parsed before the syntax error is probably
         # just the beginning of the broken document.
         builder.documents = [document for document in builder.documents if isinstance(document.data, dict)]

@@ -24,6 +24,7 @@ import socket
 import struct
 import subprocess
 import sys
+import types
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
@@ -66,10 +67,11 @@ _LANDLOCK_ABSTRACT_SOCKETS_AND_SIGNALS: Final = 0b11
 def drop_privileges() -> Protections:
     """Irreversibly turn this process into an unprivileged one.
 
-    Import all modules first, because the sandbox user may be unable to read them.
+    Import all modules first, because the sandbox user may be unable to read them. This completes their lazy imports.
     """
     if not portability.IS_LINUX:
         return {"any protection": _NEEDS_LINUX}
+    _complete_lazy_imports()
     return _apply_protections(
         {
             "separate user": _switch_to_sandbox_user,
@@ -139,6 +141,19 @@ def detect_protections() -> Protections:
             raise
     protections: Protections = json.loads(output)
     return protections
+
+
+def _complete_lazy_imports() -> None:
+    """Load what the loaded modules would import on first use, such as the part of `traceback` that formats errors."""
+    # Its lazy imports are pools of threads and processes, which a sandboxed process cannot start.
+    completed = {"concurrent.futures"}
+    while pending := sys.modules.keys() - completed:
+        completed |= pending
+        for module in map(sys.modules.get, pending):
+            for name, value in list(getattr(module, "__dict__", {}).items()):
+                if type(value) is types.LazyImportType:
+                    with contextlib.suppress(ImportError):  # The module may be an optional one.
+                        getattr(module, name)
 
 
 def _apply_protections(steps: dict[str, Callable[[], None]]) -> Protections:

@@ -70,17 +70,19 @@ async def test_an_unknown_parameter_is_refused_with_a_hint(served: ServedPeers, 
 
 async def test_a_problem_names_the_setting_as_it_was_typed(served: ServedPeers, ask: AsyncCliRunner) -> None:
     result = await ask("fault", "inject", "latency", "--node", "node-2", "--set", "latencyMs=fast")
-    assert result.err.startswith('error: invalid parameter "latencyMs": found the text "fast", expected a number; ')
+    assert result.err.splitlines()[-1].startswith(
+        'error: invalid parameter "latencyMs": found the text "fast", expected a number; '
+    )
 
 
 async def test_a_parameter_named_error_does_not_repeat_the_prefix(served: ServedPeers, ask: AsyncCliRunner) -> None:
     result = await ask("fault", "inject", "postgresql_error", "--node", "node-2", "--set", "error=5")
-    assert result.err.startswith('error: invalid parameter "error": found 5, expected ')
+    assert result.err.splitlines()[-1].startswith('error: invalid parameter "error": found 5, expected ')
 
 
 async def test_an_error_event_without_a_provider_says_what_to_add(served: ServedPeers, ask: AsyncCliRunner) -> None:
     result = await ask("fault", "inject", "http_abort", "--node", "node-2", "--set", "ending=error")
-    assert result.err.startswith(
+    assert result.err.splitlines()[-1].startswith(
         "error: invalid parameters: found ending, expected the parameter provider as well (anthropic, gemini or openai)"
     )
 

@@ -118,10 +118,11 @@ async def test_ctrl_c_ends_the_wait_and_says_how_to_end_the_task(served: ServedP
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # a shell's background job ignores it
     )
     assert process.stderr is not None
+    assert (await asyncio.wait_for(process.stderr.readline(), 20)).startswith(b"Using the cluster at ")
     # The command shows the task once it is waiting.
-    first_line = await asyncio.wait_for(process.stderr.readline(), 20)
+    task_line = await asyncio.wait_for(process.stderr.readline(), 20)
     task = next(iter(served.peers[0].state.tasks))
-    assert task in first_line.decode()
+    assert task in task_line.decode()
     process.send_signal(signal.SIGINT)
     out, err = await asyncio.wait_for(process.communicate(), 20)
     assert process.returncode == 130

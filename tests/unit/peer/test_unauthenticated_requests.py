@@ -28,6 +28,8 @@ from tests.support.toxiproxy_api import ToxiproxyApiDriver
 from tests.support.webhook_registry import FakeWebhookRegistry
 
 LOGIN_ROUTES = {"POST /api/v1/join", "POST /api/v1/session"}
+SIGN_OUT_ROUTE = "DELETE /api/v1/session"
+"""It ends only the session whose secret it is given, and succeeds if there is none."""
 PUBLIC_PATHS = {"/healthz", "/readyz", "/metrics", "/", "/console/{file}"}
 
 
@@ -91,4 +93,5 @@ async def test_an_unauthenticated_request_is_refused_before_its_body_is_read(
             status = int((await reader.readline()).split()[1])
         writer.transport.abort()
         refused = (400,) if route_line in LOGIN_ROUTES else (401, 403, 429)
-        assert status in refused or (method == "GET" and path in PUBLIC_PATHS), (route_line, status)
+        is_public = route_line == SIGN_OUT_ROUTE or (method == "GET" and path in PUBLIC_PATHS)
+        assert status in refused or is_public, (route_line, status)

@@ -209,9 +209,9 @@ def test_reading_pauses_while_too_many_confirms_are_missing(monkeypatch: pytest.
 
 
 def test_the_arguments_of_a_consumer_are_left_to_the_broker() -> None:
-    # The specification has the type U for short integers, which RabbitMQ and pamqp do not use.
+    # The specification has the type U for short integers, which RabbitMQ and pamqp do not use. An empty field keeps the size.
     consume = encode(Basic.Consume(queue="jobs", consumer_tag="second", nowait=True, arguments={"x-priority": 300}))
-    consume = consume.replace(b"x-prioritys", b"x-priorityU")
+    consume = consume.replace(b"x-priorityI\0\0\1,", b"x-priorityU\1,\0V")
     driver = connect()
     driver.client(consume)
     driver.set_faults(amqp_error("consumer_cancel"))

@@ -33,7 +33,8 @@ print(*(name for name, module in sys.modules.items() if name not in loaded_at_st
 def test_a_small_process_loads_only_these_libraries(module: str, libraries: set[str]) -> None:
     output = subprocess.check_output([sys.executable, "-c", _PRINT_LOADED_MODULES, module], text=True)
     loaded = {name.partition(".")[0] for name in output.split()}
-    assert loaded - sys.stdlib_module_names == {"raftchaos", *libraries}
+    standard = {*sys.stdlib_module_names, "_missing_stdlib_info"}  # Python's build generates this one.
+    assert loaded - standard == {"raftchaos", *libraries}
 
 
 def test_the_unit_tests_mirror_the_packages() -> None:

@@ -119,7 +119,9 @@ class SqliteReader:
     def _read_tables(self, option: str) -> Tables:
         deadline = time.monotonic() + _MAX_READING_SECONDS
         uri = f"{Path(self._path).as_uri()}?{option}"
-        with contextlib.closing(sqlite3.connect(uri, _BUSY_SECONDS, isolation_level=None, uri=True)) as connection:
+        with contextlib.closing(
+            sqlite3.connect(uri, timeout=_BUSY_SECONDS, isolation_level=None, uri=True)
+        ) as connection:
             connection.text_factory = functools.partial(str, encoding="utf-8", errors="replace")
             connection.set_progress_handler(lambda: time.monotonic() > deadline, _STEPS_PER_TIME_CHECK)
             connection.execute("BEGIN")

@@ -15,7 +15,7 @@ BEGINNINGS = {"deferred": "BEGIN", "immediate": "BEGIN IMMEDIATE", "mutex": "BEG
 
 
 def connect(timeout: float = 5.0) -> contextlib.closing[sqlite3.Connection]:
-    return contextlib.closing(sqlite3.connect("counters.db", timeout, isolation_level=None))
+    return contextlib.closing(sqlite3.connect("counters.db", timeout=timeout, isolation_level=None))
 
 
 def count(name: str) -> None:

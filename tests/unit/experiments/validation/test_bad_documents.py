@@ -856,7 +856,7 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
         "more than 32 levels",
         None,
     ),
-    ("very deep nesting", "spec: " + "[" * 100_000, "spec[0][0][0]", 1, "too-large", "more than 32 levels", None),
+    ("very deep nesting", "spec: " + "[" * 900, "spec[0][0][0]", 1, "too-large", "more than 32 levels", None),
     ("very deep blocks", "spec:\n" + "- " * 100_000, "spec[0][0][0]", 2, "too-large", "more than 32 levels", None),
     ("too large", "#" * (limits.MAX_DOCUMENT_BYTES + 1), "(document)", 1, "too-large", "262,145 bytes", None),
     (
@@ -913,6 +913,12 @@ def either_parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatc
     """Run a test with the C parser, and with the Python parser that is its fallback."""
     if request.param == "Python":
         monkeypatch.setattr(yaml_loader, "_LOADER", yaml.SafeLoader)
+
+
+@pytest.mark.usefixtures("either_parser")
+def test_nesting_beyond_the_limit_of_the_scanner_is_refused_as_too_deep() -> None:
+    (problem,) = problems_of("spec: " + "[" * 100_000)
+    assert (problem["line"], problem["code"], problem["found"]) == (1, "too-large", "more than 32 levels")
 
 
 @pytest.mark.usefixtures("either_parser")

@@ -117,6 +117,8 @@ async def test_a_usual_refusal_or_a_reaction_to_the_fault_is_not_waited_for(
     dependencies: Dependencies, usual_status: int, failure_status: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def cart() -> int:
+        # A call on an idle connection that was just reset reaches no proxy, so the scan could not tell why it failed.
+        await asyncio.sleep(0.001)
         return usual_status if await dependencies.call("a") else failure_status
 
     monkeypatch.setattr("raftchaos.scan.proxies.rate_limit._MIN_PAUSE_SECONDS", 500.0)
