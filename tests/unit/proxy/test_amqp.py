@@ -209,7 +209,8 @@ def test_reading_pauses_while_too_many_confirms_are_missing(monkeypatch: pytest.
 
 
 def test_the_arguments_of_a_consumer_are_left_to_the_broker() -> None:
-    # The specification has the type U for short integers, which RabbitMQ and pamqp do not use. An empty field keeps the size.
+    # The specification has the type U for short integers, which RabbitMQ and pamqp do not use.
+    # A field without a name or a value keeps the size of the table.
     consume = encode(Basic.Consume(queue="jobs", consumer_tag="second", nowait=True, arguments={"x-priority": 300}))
     consume = consume.replace(b"x-priorityI\0\0\1,", b"x-priorityU\1,\0V")
     driver = connect()
