@@ -67,7 +67,7 @@ async def serve(arguments: argparse.Namespace, log_buffer: logs.RingBufferHandle
     for signal_number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(signal_number, server.stop)
     # `systemctl kill --signal HUP` reaches all processes of a peer, and must not close a connection.
-    loop.add_signal_handler(signal.SIGHUP, lambda: None)
+    loop.add_signal_handler(signal.SIGHUP, server.restore_socket)
     gc.collect()
     # The objects created so far live as long as the process, so the garbage collector can skip them.
     gc.freeze()

@@ -33,6 +33,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import (
     ApiServerFailed,
     Busy,
+    HostEnvironmentError,
     NoQuorum,
     NotFound,
     OutcomeUnknown,
@@ -41,6 +42,7 @@ from raftchaos.common.errors import (
     UsageError,
     error_from_problem,
 )
+from raftchaos.common.hints import RunCommand
 from raftchaos.common.identity.certificates import certificate_to_pem, fingerprint_of, load_certificates
 from raftchaos.common.identity.joining import HANDSHAKE_TIMEOUT_SECONDS, fetch_pinned_ca
 from raftchaos.common.identity.service_accounts import JOIN_HEADER, PodAccount
@@ -58,6 +60,7 @@ from raftchaos.peer.lifecycle.join_addresses import ask_in_turn
 from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 from raftchaos.peer.lifecycle.pod_join import join_unless_founder
 from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.proxy.control.inherited import inherited_proxy_addresses, recall_orphan
 from raftchaos.proxy.control.listening import listen_on
 
 _JOIN_RETRY_SECONDS: Final = 3.0  # A peer that has not been admitted by then asks again.
@@ -94,7 +97,9 @@ async def open_replica(
     identity = directory.identity
     assert identity is not None
     has_raft_files = identity.has_raft_files or PeerReplica.exists(directory.path)
-    _check_ports(settings, handover or Handover(), check_proxies=not has_raft_files)
+    _check_ports(settings, handover or Handover())
+    if not has_raft_files:
+        await asyncio.to_thread(_check_proxy_ports, settings, handover or Handover())
     if has_raft_files:
         if tls_identity is not None:
             tls_identity.resume(identity.cluster)
@@ -389,18 +394,32 @@ async def _find_socket(address: str) -> Path:
         raise Unreachable(f"found no peer of this user at {address}, and no join token was given", hint=hint) from None
 
 
-def _check_ports(settings: PeerSettings, handover: Handover, *, check_proxies: bool) -> None:
-    """Raise `HostEnvironmentError` if a port is unavailable. Call this before joining or founding a cluster.
-
-    Pass `check_proxies=False` on a restart, because the proxy process from before the restart may still be running and
-    holding the proxies' ports.
-    """
-    other_addresses = [listen for _, listen, *_ in settings.proxies] if check_proxies else []
-    if settings.toxiproxy_listen is not None:
-        other_addresses.append(settings.toxiproxy_listen)
-    for address in (settings.listen, settings.raft_listen, *other_addresses):
-        if not handover.has_reserved(address):
+def _check_ports(settings: PeerSettings, handover: Handover) -> None:
+    """Raise `HostEnvironmentError` if a port of the main process is unavailable."""
+    for address in (settings.listen, settings.raft_listen, settings.toxiproxy_listen):
+        if address is not None and not handover.has_reserved(address):
             listen_on(address).close()
+
+
+def _check_proxy_ports(settings: PeerSettings, handover: Handover) -> None:
+    """Raise `HostEnvironmentError` if a proxy's port is unavailable. Call this before joining or founding a cluster.
+
+    The directory may have been emptied while its proxy process runs. That process is adopted, with its ports.
+    """
+    silent_pids = recall_orphan(settings.proxy_socket)
+    if inherited_proxy_addresses(settings.proxy_socket):
+        return
+    for _, address, *_ in settings.proxies:
+        try:
+            if not handover.has_reserved(address):
+                listen_on(address).close()
+        except HostEnvironmentError as error:
+            if silent_pids:
+                error.hint = RunCommand(
+                    "the proxy process of an earlier peer with this data directory still runs; to end it",
+                    f"kill {' '.join(map(str, silent_pids))}",
+                )
+            raise
 
 
 def _replica_config(

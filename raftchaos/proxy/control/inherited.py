@@ -5,8 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import signal
+import time
 from pathlib import Path
 from typing import Final, NamedTuple
+
+import psutil
 
 from raftchaos.common.errors import ProxyUnavailable
 from raftchaos.common.identity.unix_socket import listener_pid
@@ -14,11 +18,12 @@ from raftchaos.common.records.record import from_plain
 from raftchaos.common.system.clock import Clock
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.messages import ProcessInfo
-from raftchaos.proxy.control.process_handle import CONTROL_BUSY_TIMEOUT, ProxyProcessHandle
+from raftchaos.proxy.control.process_handle import CONTROL_BUSY_TIMEOUT, ProxyProcessHandle, identifying_arguments
 from raftchaos.proxy.control.protocol import call_all
 from raftchaos.proxy.control.socket_paths import draining_socket_paths
 
 _RETRY_SECONDS: Final = 0.05
+_RECALL_TIMEOUT_SECONDS: Final = 3.0
 
 log = logging.getLogger("raftchaos.proxy")
 
@@ -60,6 +65,33 @@ async def connect_to_inherited(socket_path: Path, clock: Clock) -> InheritedProc
             return None
         handle.release()
         await asyncio.sleep(_RETRY_SECONDS)
+
+
+def recall_orphan(socket_path: Path) -> list[int]:
+    """Have the proxy process of an emptied data directory open its control socket again. This blocks.
+
+    The process can then be adopted as after any crash. A process that only has the same path in another container
+    ignores the signal, because its socket still exists.
+
+    Returns:
+        The IDs of the processes that were started for this path, if none of them has opened it.
+    """
+    if socket_path.exists():
+        return []
+    arguments = tuple(identifying_arguments(socket_path))
+    pids = []
+    for process in psutil.process_iter():
+        with contextlib.suppress(psutil.Error):
+            command = process.cmdline()
+            if any(tuple(command[start : start + len(arguments)]) == arguments for start in range(len(command))):
+                process.send_signal(signal.SIGHUP)
+                pids.append(process.pid)
+    deadline = time.monotonic() + _RECALL_TIMEOUT_SECONDS
+    while pids and time.monotonic() < deadline:
+        if listener_pid(socket_path):
+            return []
+        time.sleep(_RETRY_SECONDS)
+    return pids
 
 
 def inherited_proxy_addresses(socket_path: Path) -> dict[str, str]:

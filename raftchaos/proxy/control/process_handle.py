@@ -20,6 +20,11 @@ CONTROL_BUSY_TIMEOUT: Final = 30.0
 _START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
 
 
+def identifying_arguments(socket_path: Path) -> list[str]:
+    """Return the interpreter's arguments that start, and thus identify, the proxy process with this control socket."""
+    return ["-m", "raftchaos.proxy", "--socket", os.path.abspath(socket_path)]
+
+
 class ProxyProcessHandle:
     """A handle on a process. Its signals do not reach a later process with the same ID."""
 
@@ -43,7 +48,7 @@ class ProxyProcessHandle:
         Raises:
             HostEnvironmentError: The process cannot be started.
         """
-        command = spawn.python_command("-m", "raftchaos.proxy", "--socket", os.path.abspath(socket_path), *arguments)
+        command = spawn.python_command(*identifying_arguments(socket_path), *arguments)
         try:
             with open(log_path or os.devnull, "ab") as log_file:
                 popen = spawn.start(

@@ -57,6 +57,10 @@ class ControlServer:
         self._data_plane = data_plane
         self._log_buffer = log_buffer
         self._path = path
+        self._listeners: asyncio.Queue[socket.socket] = asyncio.Queue()  # The sockets that nothing accepts on yet.
+        self._open_sockets = contextlib.ExitStack()
+        self._socket_inode: int | None = None
+        self._is_replaced = False
         self._installation = installation_id()
         self._orphan_timeout = orphan_timeout
         self._main_channels: set[ControlChannel] = set()
@@ -74,12 +78,11 @@ class ControlServer:
         Raises:
             HostEnvironmentError: The socket cannot be opened, or another process is listening on it.
         """
-        listener = open_control_socket(self._path)
-        socket_stat = os.stat(self._path)
+        self._listeners.put_nowait(self._open_socket())
         self._reset_orphan_timer()
         try:
             async with asyncio.TaskGroup() as group:
-                accept_task = group.create_task(self._accept(listener, group))
+                accept_task = group.create_task(self._accept_at_each_socket(group))
                 await self._stop_requested.wait()
                 accept_task.cancel()
                 for channel in list(self._main_channels):
@@ -88,9 +91,9 @@ class ControlServer:
         except* _StopServing:
             log.info("the proxy process is exiting")
         finally:
-            listener.close()
+            self._open_sockets.close()
             with contextlib.suppress(OSError):
-                if os.stat(self._path).st_ino == socket_stat.st_ino:
+                if os.stat(self._path).st_ino == self._socket_inode:
                     os.unlink(self._path)
             await self._data_plane.stop()
 
@@ -98,7 +101,29 @@ class ControlServer:
         """Make `run` return."""
         self._stop_requested.set()
 
+    def restore_socket(self) -> None:
+        """Open the control socket again if it has vanished with its data directory, and this process is orphaned.
+
+        The former socket stays open, because the directory may only have been moved.
+        """
+        if self._main_channels or self._is_replaced or os.path.lexists(self._path):
+            return
+        try:
+            self._listeners.put_nowait(self._open_socket())
+        except HostEnvironmentError as error:
+            log.warning("%s", error)
+
+    def _open_socket(self) -> socket.socket:
+        listener = self._open_sockets.enter_context(open_control_socket(self._path))
+        self._socket_inode = os.stat(self._path).st_ino
+        return listener
+
     # ---- Clients
+
+    async def _accept_at_each_socket(self, group: asyncio.TaskGroup) -> None:
+        async with asyncio.TaskGroup() as acceptors:
+            while True:
+                acceptors.create_task(self._accept(await self._listeners.get(), group))
 
     async def _accept(self, listener: socket.socket, group: asyncio.TaskGroup) -> None:
         loop = asyncio.get_running_loop()
@@ -228,6 +253,7 @@ class ControlServer:
 
     async def _do_drain(self, argument: None, fds: list[int]) -> HandlerResult:
         """Close the listening sockets, which another process has taken over, and keep the connections."""
+        self._is_replaced = True
         await self._data_plane.drain()
         return None, []
 

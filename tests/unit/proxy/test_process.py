@@ -16,6 +16,7 @@ import pytest
 from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.proxy.control.client import ProxyClient
+from raftchaos.proxy.control.inherited import recall_orphan
 from raftchaos.proxy.control.process_handle import ProxyProcessHandle
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
@@ -112,6 +113,25 @@ async def test_a_process_that_is_busy_is_not_replaced(socket_path: Path, monkeyp
         await process.stop(shutdown=False)  # The busy process would not get the request in time.
         child.kill()
         child.wait()
+
+
+async def test_a_process_whose_socket_was_deleted_is_recalled_and_adopted(socket_path: Path, tmp_path: Path) -> None:
+    first = ProxySupervisor(socket_path, SystemClock(), log_path=tmp_path / "log")
+    await first.start()
+    async with ProxyProcessDriver.open(first) as driver:
+        reader, writer = await driver.connect()
+        pid = first.pid
+        await first.stop(shutdown=False)
+        writer.write(request("GET", "/"))
+        assert (await read_response(reader))[0] == 200
+        await asyncio.to_thread(socket_path.unlink)
+        assert await asyncio.to_thread(recall_orphan, socket_path) == []
+        driver.process = second = ProxySupervisor(socket_path, SystemClock(), log_path=tmp_path / "log")
+        await second.start()
+        assert second.pid == pid
+        writer.write(request("GET", "/"))
+        assert (await read_response(reader))[0] == 200
+        await second.stop()
 
 
 async def test_a_new_main_process_adopts_the_running_proxy(socket_path: Path, tmp_path: Path) -> None:
