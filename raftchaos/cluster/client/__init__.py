@@ -259,7 +259,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, ObjectiveCal
         """
         body = HaltBody(reason, halt_id or f"halt-{os.urandom(8).hex()}", confirm=False)
         responses = await _gather_responses(
-            {peer: self._post("/halt", HaltResponse, body, peer=peer) for peer in self.peers}
+            {peer: self._post("/halt", HaltResponse, body, peer=peer) for peer in dict.fromkeys(self.peers)}
         )
         notified_nodes = {name for response in responses.values() for name in response.notified_peers}
         return HaltResponse(

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.cluster.client import Client, Credentials
 from raftchaos.cluster.messages.cluster import JoinBody
 from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.state_machine.commands import RecordStepEvaluation
@@ -273,6 +274,12 @@ async def test_halt_and_resume(served: ServedPeers, document: Document) -> None:
         await served.client.resume(["halt-other"])
     assert (await served.client.resume()).lifted_halt_ids == (answer.id,)
     assert (await served.client.status()).halted is False
+
+
+@pytest.mark.filterwarnings("error")
+async def test_a_halt_calls_an_address_that_two_nodes_share_once(served: ServedPeers) -> None:
+    async with Client([served.addresses[0]] * 2, credentials=Credentials(insecure=True)) as client:
+        assert (await client.halt("something burns")).committed
 
 
 async def test_halt_works_without_a_quorum(served: ServedPeers) -> None:
