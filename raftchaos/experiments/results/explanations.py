@@ -22,7 +22,7 @@ _RUN_REASON_TEXTS: Final[dict[str, str]] = {
     InterruptReason.BROKE: "the service did not survive the fault",
     InterruptReason.LEASE: "the node could not reach a majority, so its faults were reverted automatically",
     InterruptReason.NODE_FAILED: "the node failed, or could not reach a majority",
-    InterruptReason.RESTART: "the node's peer was restarted",
+    InterruptReason.RESTART: "the node's peer was stopped or restarted",
     InterruptReason.STEP_FAILED: "a step failed",
     NODE_DRAINED: "the node was drained",
     NODE_REMOVED: "the node was removed",

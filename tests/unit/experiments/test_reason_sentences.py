@@ -476,7 +476,8 @@ def test_an_explanation_has_a_form_with_keywords_and_a_plain_one() -> None:
         "stepFailed: the step 'one' was lost on n2: peerRestarted; in stage 1 of 2 (1 node)"
     )
     assert describe_explanation(explanation, plain=True) == (
-        "a step failed: the step 'one' was lost on n2: the node's peer was restarted; in stage 1 of 2 (1 node)"
+        "a step failed: the step 'one' was lost on n2: the node's peer was stopped or restarted; "
+        "in stage 1 of 2 (1 node)"
     )
 
 

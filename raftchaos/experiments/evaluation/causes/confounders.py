@@ -150,7 +150,7 @@ def _node_problems(
 
     An *incident* is a period in which a node was absent or unhealthy. On the task's target nodes, both kinds are
     considered. On other nodes, only absences and lost proxy processes are considered, and only if clients were using
-    the node's proxies.
+    the node's proxies. A node that was already absent when the task was submitted is no part of the system under test.
     """
     faults_began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
     incidents_by_node = {name: node.incidents for name, node in state.nodes.items()}
@@ -166,7 +166,7 @@ def _node_problems(
                 continue
             is_target = name in task.targets
             if incident.reason in _ABSENCE_REASONS:
-                is_confounder = is_target or bool(incident.had_clients)
+                is_confounder = is_target or (incident.had_clients and incident.since_ms >= task.submitted_ms)
             elif incident.reason == PROXY_PROCESS_LOST and not is_target:
                 is_confounder = incident.had_clients
             else:

@@ -77,6 +77,16 @@ def test_a_restart_is_a_confounder_only_if_clients_use_the_proxies_of_the_node()
         assert confounder_between(driver) == expected
 
 
+def test_a_node_that_failed_before_the_submission_does_not_explain_an_unhealthy_baseline() -> None:
+    driver = StateMachineDriver(2)
+    driver.must(c.UpdateProxies("n2", 1, ["web"], ["web"]))
+    driver.nodes["n2"].up = False
+    driver.fail("n2")
+    driver.pass_time(60)
+    driver.accept("t", orchestration("parallel", step("one", 100)))
+    assert confounder_between(driver, since=60) is None
+
+
 def test_a_hanging_proxy_process_of_another_node_is_a_confounder_if_it_had_clients() -> None:
     for called, expected in ((["web"], NodeUnhealthy("n2", PROXY_PROCESS_LOST, about_seconds(9))), ([], None)):
         driver = StateMachineDriver(1)
