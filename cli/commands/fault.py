@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -88,13 +88,16 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     the journal alone.
 
     The faults of ended runs whose revert is not confirmed follow, including those of lost and removed nodes. The exit
-    code is 6 if there is such a fault or if one is left over, otherwise 4 if a node did not respond.
+    code is 6 if there is such a fault or if one is left over, otherwise 4 if a node did not respond. A failed
+    observer counts for that only if --node names it, because the cluster knows which faults it may have left.
 
     \b
     Example:
       raftchaos fault list --node node-2
     """
-    active_faults, errors_by_node, unconfirmed_faults = call_peer(peers, lambda client: _fetch_faults(client, nodes))
+    active_faults, errors_by_node, failed_observers, unconfirmed_faults = call_peer(
+        peers, lambda client: _fetch_faults(client, nodes)
+    )
     unconfirmed_lines = unconfirmed_parts(unconfirmed_faults)
     columns = ["node", "run", "fault", "target", "set by", "journal", "drift", "affected"]
     rows = table(*columns, no_wrap=["node", "fault", "set by", "drift"])
@@ -105,9 +108,12 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
         mark = {"": "active", ObservedFault.UNREADABLE: "cannot be read back"}.get(fault.drift_state, fault.drift_state)
         rows.add_row(*cells, "yes" if fault.in_journal else "no", escape(mark), str(affected_count))
     error_lines = [f"{escape(node)} did not respond: {escape(problem)}" for node, problem in errors_by_node.items()]
+    if failed_observers:
+        error_lines.append(f"failed observers, which did not respond: {escape(format_names(failed_observers))}")
     data = {
         "faults": [{"node": node, **to_builtins(fault)} for node, fault in active_faults],
         "unreachableNodes": errors_by_node,
+        "failedObservers": failed_observers,
         "unconfirmedFaults": unconfirmed_faults,
     }
     if active_faults:
@@ -398,18 +404,24 @@ def _describe_invalid_field(path: str) -> str:
     return f"invalid {field}"
 
 
-async def _fetch_faults(
-    client: Client, requested_nodes: tuple[str, ...]
-) -> tuple[list[tuple[str, ObservedFault]], dict[str, str], list[UnconfirmedFault]]:
-    """Return the active faults with their nodes, the error of each silent node, and the unconfirmed faults.
+class _FaultListing(NamedTuple):
+    """What the nodes and the cluster know about the faults."""
 
-    An empty `requested_nodes` selects all nodes.
-    """
+    active_faults: list[tuple[str, ObservedFault]]
+    """Each fault with the name of its node."""
+    errors_by_node: dict[str, str]
+    """The error of each node that should have responded, but did not."""
+    failed_observers: list[str]
+    """The silent nodes from which no response was expected."""
+    unconfirmed_faults: list[UnconfirmedFault]
+
+
+async def _fetch_faults(client: Client, requested_nodes: tuple[str, ...]) -> _FaultListing:
+    """Ask the nodes for their faults. An empty `requested_nodes` selects all nodes."""
     members = {node.name for node in await client.nodes()}
+    status = await client.status(other_nodes=False)
     unconfirmed_faults = [
-        fault
-        for fault in (await client.status(other_nodes=False)).unconfirmed_faults
-        if not requested_nodes or fault.node in requested_nodes
+        fault for fault in status.unconfirmed_faults if not requested_nodes or fault.node in requested_nodes
     ]
     known_nodes = members | {fault.node for fault in unconfirmed_faults}
     unknown_nodes = [name for name in requested_nodes if name not in known_nodes]
@@ -428,7 +440,11 @@ async def _fetch_faults(
             raise response
         else:
             active_faults += [(name, fault) for fault in response]
-    return active_faults, errors_by_node, unconfirmed_faults
+    # According to a stale state, a node may be failed although it has returned and runs faults.
+    may_be_silent = () if requested_nodes or status.stale else status.failed_observers
+    failed_observers = [name for name in errors_by_node if name in may_be_silent]
+    unexpected_errors = {name: error for name, error in errors_by_node.items() if name not in may_be_silent}
+    return _FaultListing(active_faults, unexpected_errors, failed_observers, unconfirmed_faults)
 
 
 def _parse_parameters(settings: tuple[str, ...]) -> Json:

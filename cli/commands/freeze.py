@@ -10,6 +10,7 @@ import click
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.views.output import escape, format_local, show, table
+from raftchaos.common.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
@@ -37,7 +38,8 @@ def add(begin: datetime | None, end: datetime, reason: str, peers: str, output: 
     Example:
       raftchaos freeze add --from 2026-12-24 --to 2027-01-02T08:00 --reason "Christmas sale"
     """
-    from_ms, to_ms = (int((boundary or datetime.now(UTC)).timestamp() * 1000) for boundary in (begin, end))
+    from_ms = _epoch_ms(begin or datetime.now(UTC), "--from")
+    to_ms = _epoch_ms(end, "--to")
     freezes = call_peer(peers, lambda client: client.freeze(from_ms, to_ms, reason=reason))
     show(output, {"freezes": freezes}, _freezes_table(freezes))
 
@@ -67,6 +69,13 @@ def remove(id_: str, peers: str, output: str) -> None:
     """
     call_peer(peers, lambda client: client.remove_freeze(id_))
     show(output, {"removed": id_}, f"removed {escape(id_)}")
+
+
+def _epoch_ms(moment: datetime, option: str) -> int:
+    try:
+        return int(moment.timestamp() * 1000)
+    except ValueError:
+        raise UsageError(f"found {moment} for {option}, expected a time from 1970 to 9999-12-30") from None
 
 
 def _freezes_table(freezes: tuple[FreezeView, ...]) -> TableContent:

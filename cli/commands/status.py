@@ -28,6 +28,7 @@ from raftchaos.common.text import format_names
 if TYPE_CHECKING:
     from raftchaos.cluster.client import Client
     from raftchaos.cluster.messages.cluster import ClusterStatus, NodeView
+    from raftchaos.cluster.messages.quorum import Quorum
 
 _STARTUP_TIMEOUT_SECONDS: Final = 60.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
@@ -100,9 +101,6 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     from raftchaos.cluster.no_quorum import full_disk_remedy
 
     quorum = status.quorum
-    voters_text = f"{len(quorum.reachable)} of {len(quorum.voters)} voters reachable"
-    if unreachable_voters := sorted(set(quorum.voters) - set(quorum.reachable)):
-        voters_text += f", not [yellow]{escape(', '.join(unreachable_voters))}[/]"
     rows = table("", "")
     rows.show_header = False
     rows.add_row("cluster", escape(status.cluster))
@@ -111,14 +109,16 @@ def status_parts(status: ClusterStatus) -> list[Any]:
         rows.add_row("insecure", "[red]yes: no TLS, and anyone who can connect to a peer controls it[/]")
     rows.add_row("leader", f"{escape(status.leader)} in term {status.term}")
     quorum_warning = "" if quorum.has_quorum else f", [red]no quorum: {quorum.missing} more needed[/]"
-    rows.add_row("quorum", voters_text + quorum_warning)
+    rows.add_row("quorum", _voters_text(quorum) + quorum_warning)
     if quorum.recovering:
         rows.add_row("restored", f"{escape(', '.join(quorum.recovering))}: no vote until caught up with a leader")
     if quorum.disk_full:
         full_peers = ", ".join(quorum.disk_full)
         rows.add_row("disk full", f"[red]{escape(full_peers)}[/]: {escape(full_disk_remedy(full_peers))}")
     if status.observers:
-        rows.add_row("observers", str(len(status.observers)))
+        failed_count = len(status.failed_observers)
+        failed_text = f", and [yellow]{failed_count} failed[/]" if failed_count else ""
+        rows.add_row("observers", f"{len(status.observers) - failed_count}{failed_text}")
     if (text := autopilot_text(status)) is not None:
         rows.add_row("autopilot", text)
     rows.add_row("tasks", f"{status.tasks_unfinished} unfinished, {status.tasks_finished} finished")
@@ -139,6 +139,14 @@ def status_parts(status: ClusterStatus) -> list[Any]:
         rows.add_row("objectives", objectives_text(status.objectives))
     rows.add_row("halted", "[red]yes[/]" if status.halted else "no")
     return [rows, *status_notes(status)]
+
+
+def _voters_text(quorum: Quorum) -> str:
+    """Return how many voters count toward a majority, and the names of the others."""
+    absent_voters = [name for name in quorum.voters if name not in quorum.available]
+    condition = "reachable" if quorum.available == quorum.reachable else "can vote"
+    text = f"{len(quorum.available)} of {len(quorum.voters)} voters {condition}"
+    return f"{text}, not [yellow]{escape(', '.join(absent_voters))}[/]" if absent_voters else text
 
 
 def status_notes(status: ClusterStatus) -> list[Any]:

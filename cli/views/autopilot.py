@@ -52,8 +52,8 @@ def autopilot_text(status: ClusterStatus) -> str | None:
     voter_count = len(status.quorum.voters)
     if not autopilot.enabled:
         return "[yellow]off[/]: no voter is replaced, and no node removed"
-    absent_voters = [name for name in status.quorum.voters if name not in status.quorum.reachable]
-    if absent_voters and status.quorum.has_quorum and not status.observers:
+    absent_voters = [name for name in status.quorum.voters if name not in status.quorum.available]
+    if absent_voters and status.quorum.has_quorum and len(status.observers) == len(status.failed_observers):
         return f"has no observer to replace {escape(format_names(absent_voters))}; let another peer join"
     if voter_count >= autopilot.voters or not status.observers:
         return None

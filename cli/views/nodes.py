@@ -17,21 +17,29 @@ if TYPE_CHECKING:
 
 _MAX_SUMMARY_ROWS: Final = 8
 """With this many rows, the whole status fits on a screen."""
+_MAX_OBSERVER_ROWS: Final = 5
+"""The rows that remain beside the usual three voters."""
 
 
 def nodes_summary(
     nodes: Sequence[NodeView], with_warnings: Collection[str], health_scores: Mapping[str, float]
 ) -> list[TableContent | str]:
-    """Return the table of nodes. For a large cluster, it has only the leader and the nodes that need attention."""
+    """Return the table of nodes, with the voters first and the failed observers last.
+
+    For a large cluster, it has only the voters and the observers that need attention.
+    """
+
+    def needs_attention(node: NodeView) -> bool:
+        return node.status_label != "active" or node.drained or bool(node.live_runs) or node.name in with_warnings
+
+    ordered = sorted(nodes, key=lambda node: (not node.voter, node.is_failed_observer))
     if len(nodes) <= _MAX_SUMMARY_ROWS:
-        return [nodes_table(nodes, health_scores)]
-    notable = [
-        node
-        for node in nodes
-        if node.leader or node.status_label != "active" or node.drained or node.live_runs or node.name in with_warnings
-    ]
-    notable.sort(key=lambda node: (not node.leader, node.status_label == "active", node.name not in with_warnings))
-    shown = notable[:_MAX_SUMMARY_ROWS]
+        return [nodes_table(ordered, health_scores)]
+    notable = [node for node in ordered if not node.voter and needs_attention(node)]
+    notable.sort(
+        key=lambda node: (node.is_failed_observer, node.status_label == "active", node.name not in with_warnings)
+    )
+    shown = [node for node in ordered if node.voter] + notable[:_MAX_OBSERVER_ROWS]
     others = Counter(node.status_label for node in nodes if node not in shown)
     counts = ", ".join(f"{count} {colorize(label)}" for label, count in others.most_common())
     if other_scores := [health_scores[node.name] for node in nodes if node not in shown and node.name in health_scores]:

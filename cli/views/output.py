@@ -457,14 +457,25 @@ def format_value(value: Any) -> str:
     return "" if value is None else str(value)
 
 
+_END_OF_CALENDAR_SECONDS = 253_402_300_800
+"""The beginning of the year 10000 in UTC, which `datetime` cannot represent."""
+_LOCAL_TIME_MARGIN_SECONDS = 2 * 86_400
+"""To find a local time, `datetime` looks a day beyond it, and a time zone adds up to another."""
+
+
 def format_utc(seconds: float) -> str:
     """Format seconds since the epoch as a date and time in UTC."""
+    if seconds >= _END_OF_CALENDAR_SECONDS:
+        return "after the year 9999"
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M:%SZ")
 
 
 def format_local(wall_ms: float) -> str:
     """Format milliseconds since the epoch as a date and time in the local time zone."""
-    return datetime.fromtimestamp(wall_ms / 1000).astimezone().strftime("%Y-%m-%d %H:%M %Z")
+    seconds = wall_ms / 1000
+    if seconds >= _END_OF_CALENDAR_SECONDS - _LOCAL_TIME_MARGIN_SECONDS:
+        return format_utc(seconds)
+    return datetime.fromtimestamp(seconds).astimezone().strftime("%Y-%m-%d %H:%M %Z")
 
 
 def format_age(wall_ms: int | float | None, now_ms: float) -> str:

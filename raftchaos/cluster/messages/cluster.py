@@ -145,6 +145,8 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The voters whose release has another protocol, if the peer can reach no majority because of them."""
     state_difference: StateDifference | None = None
     """The result of the leader's latest comparison of the peers' states. The field is omitted if none differs."""
+    failed_observers: tuple[str, ...] = ()
+    """The `observers` that have been declared failed. The field is omitted if there are none."""
 
     def with_reachability(self, nodes: Iterable[NodeView]) -> tuple[NodeView, ...]:
         """Return the nodes, with those that have no current report in this status marked as not reachable.
@@ -195,6 +197,11 @@ class NodeView(ApiResponse, frozen=True):
     """The faults that may be active on the node. The field is omitted if there are none."""
     observer_only: bool = False
     """Whether the node is never promoted automatically. The field is omitted if it is false."""
+
+    @property
+    def is_failed_observer(self) -> bool:
+        """Whether the node has been declared failed and has no vote, as after the replacement of its host."""
+        return self.status is NodeStatus.FAILED and not self.voter
 
     @property
     def status_label(self) -> str:

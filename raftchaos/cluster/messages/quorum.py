@@ -20,3 +20,8 @@ class Quorum(ApiObject, frozen=True, omit_defaults=True):
     """The reachable voters that do not count yet, because they were restored from a backup and have not caught up."""
     disk_full: tuple[str, ...] = ()
     """The reachable members that do not count because their disk is full. The responding peer may be one of them."""
+
+    @property
+    def available(self) -> tuple[str, ...]:
+        """The reachable voters that can vote, and so count toward a majority."""
+        return tuple(name for name in self.reachable if name not in self.recovering and name not in self.disk_full)

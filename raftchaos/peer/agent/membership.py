@@ -539,11 +539,11 @@ def _check_quorum_without(name: str, quorum: Quorum) -> None:
     remaining_voters = [voter for voter in quorum.voters if voter != name]
     if not remaining_voters:
         raise Refused(f"{name} is the last voter and cannot be removed", hint="stop the peer instead")
-    reachable_count = len([voter for voter in remaining_voters if voter in quorum.reachable])
+    available_count = len([voter for voter in remaining_voters if voter in quorum.available])
     majority = len(remaining_voters) // 2 + 1
-    if reachable_count < majority:
+    if available_count < majority:
         raise Refused(
-            f"without {name} only {reachable_count} of {len(remaining_voters)} voters would be reachable, "
+            f"without {name} only {available_count} of {len(remaining_voters)} voters could vote, "
             f"but {majority} are needed",
             hint="start the other peers first, or remove one that is down",
         )

@@ -77,6 +77,9 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         term=replica.term,
         quorum=replica.quorum,
         observers=replica.observers,
+        failed_observers=tuple(
+            name for name in replica.observers if name in state.nodes and state.nodes[name].status is NodeStatus.FAILED
+        ),
         autopilot=autopilot_view(state, {}),
         ready=health.ready,
         reasons=health.reasons,
@@ -288,7 +291,7 @@ def _node_view(
         recently_used_proxies=node.recently_used_proxies,
         version=node.version,
         failed_index=node.failed_index,
-        reasons=node.status_reasons,
+        reasons=("its disk is full",) if name in quorum.disk_full else node.status_reasons,
         notifiers=node.notifiers,
         environment=node.environment,
         role=role,

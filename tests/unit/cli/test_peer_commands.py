@@ -8,6 +8,7 @@ import re
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.cli.main import cli, main
 from raftchaos.cli.views.output import text_with_peer
@@ -123,6 +124,18 @@ async def test_an_unresponsive_node_is_not_reported_as_free_of_faults(served: Se
     result = await ask("fault", "list")
     assert (result.code, "no active faults" in result.out) == (4, False)
     assert f"{served.peers[1].name} did not respond" in result.out
+
+
+async def test_a_failed_observer_is_expected_to_be_silent(
+    served: ServedPeers, ask: AsyncCliRunner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for peer, address in zip(served.peers, served.addresses, strict=True):
+        served.log.append(commands.RegisterNode(peer.name, 2, "d" * 32, "h:1", address))
+        monkeypatch.setattr(peer, "status", lambda status=peer.status: replace(status(), observers=("gone",)))
+    served.log.append(commands.AdmitNode("gone", "e" * 32, "127.0.0.1:1", "127.0.0.1:1"))
+    result = await ask("fault", "list")
+    assert (result.code, "failed observers, which did not respond: gone" in result.out) == (0, True)
+    assert (await ask("fault", "list", "--node", "gone")).code == 4
 
 
 @pytest.fixture

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from typing import Any
 
 import click
@@ -18,6 +19,7 @@ from raftchaos.cli.options import duration_seconds
 from raftchaos.cli.views import output
 from raftchaos.cli.views.autopilot import autopilot_text
 from raftchaos.cli.views.dry_run import preview_parts
+from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.output import escape, format_age, format_value, progress_bar, render, table
 from raftchaos.cli.views.progress import (
     BarDisplay,
@@ -29,11 +31,12 @@ from raftchaos.cli.views.progress import (
 from raftchaos.cli.views.series import series_format
 from raftchaos.cli.views.task import format_active_seconds, format_affected, format_counters, task_exit_code, task_parts
 from raftchaos.cluster.messages.autopilot import AutopilotView
-from raftchaos.cluster.messages.cluster import ClusterStatus, NodeCounts, NotificationCounts
+from raftchaos.cluster.messages.cluster import ClusterStatus, NodeCounts, NodeView, NotificationCounts
 from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.common.errors import NoQuorum, error_classes_by_code
 from raftchaos.experiments.results.explanations import explain_run_reason
 from raftchaos.experiments.results.tasks import PreviewResponse
+from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.experiments.state.statuses import CoordinationMode
 from tests.support.api.task_views import run, step, task
 
@@ -522,3 +525,68 @@ def test_a_task_that_lost_a_step_is_not_called_failed_beside_its_verdict(capsys:
 )
 def test_the_precision_of_a_series_follows_its_range(values: list[float], text: str) -> None:
     assert series_format(values)(values[0]) == text
+
+
+@pytest.mark.parametrize("cause", ["disk_full", "recovering"])
+def test_a_voter_that_cannot_vote_does_not_count(capsys: pytest.CaptureFixture[str], cause: str) -> None:
+    voters = ("a", "b", "c")
+    quorum = replace(Quorum(voters, voters, has_quorum=True, missing=0), **{cause: ("c",)})
+    render(*status_parts(cluster_status(quorum)))
+    assert re.search("quorum +2 of 3 voters can vote, not c", capsys.readouterr().out)
+
+
+def node_view(name: str, role: str, status: NodeStatus) -> NodeView:
+    return NodeView(
+        name=name,
+        incarnation=1,
+        directory_id="",
+        raft_address="",
+        api_address="",
+        status=status,
+        drained=False,
+        labels={},
+        capabilities=(),
+        proxies=(),
+        recently_used_proxies=(),
+        version="",
+        failed_index=0,
+        reasons=(),
+        notifiers=(),
+        environment="",
+        role=role,
+        leader=False,
+        voter=role == "voter",
+        reachable=status is not NodeStatus.FAILED,
+        lag_entries=0,
+        live_runs=(),
+    )
+
+
+@pytest.mark.parametrize("gone_count", [2, 20])
+def test_replaced_hosts_are_counted_apart_and_listed_last(capsys: pytest.CaptureFixture[str], gone_count: int) -> None:
+    gone = tuple(f"gone-{number}" for number in range(gone_count))
+    voters = ("voter-1", "voter-2", "voter-3")
+    status = cluster_status(Quorum(voters, voters, has_quorum=True, missing=0))
+    nodes = [
+        *(node_view(name, "observer", NodeStatus.FAILED) for name in gone),
+        node_view("slow", "observer", NodeStatus.DEGRADED),
+        *(node_view(name, "voter", NodeStatus.ACTIVE) for name in voters),
+    ]
+    status = replace(status, observers=(*gone, "slow"), failed_observers=gone)
+    render(*status_parts(status), *nodes_summary(nodes, (), {}))
+    text = capsys.readouterr().out
+    assert re.search(f"observers +1, and {gone_count} failed", text)
+    assert re.findall(r"voter-\d|slow|gone-\d+", text)[:5] == [*voters, "slow", "gone-0"]
+
+
+@pytest.mark.parametrize("zone", ["CET-1", "UTC", "XXX+12", "XXX-14"])
+def test_the_end_of_the_calendar_is_shown_in_every_time_zone(monkeypatch: pytest.MonkeyPatch, zone: str) -> None:
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", zone)
+        time.tzset()
+        try:
+            texts = [output.format_local(wall_ms) for wall_ms in (253_402_300_740_000, 2**53 - 1)]
+        finally:
+            patch.undo()
+            time.tzset()
+    assert texts == ["9999-12-31 23:59:00Z", "after the year 9999"]

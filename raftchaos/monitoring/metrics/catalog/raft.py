@@ -20,7 +20,7 @@ METRICS: Final = (
         "raftchaos_raft_quorum_margin",
         "gauge",
         "peers",
-        "Number of reachable voters that this peer can lose and still reach a majority; if negative, the "
+        "Number of voters that this peer can lose and still reach a majority that can vote; if negative, the "
         "number of additional voters that a majority needs",
     ),
     Metric("raftchaos_raft_disk_full", "gauge", "0 or 1", "Whether this peer is out of Raft because its disk is full"),

@@ -81,7 +81,8 @@ export function formatRelativeTime(ms, now = Date.now()) {
 
 export const formatTime = (ms) => timeFormat.format(ms);
 export const formatDayAndTime = (ms) => dayAndTimeFormat.format(ms);
-export const formatDate = (ms) => dateFormat.format(ms);
+const END_OF_CALENDAR_MS = Date.UTC(10000, 0);
+export const formatDate = (ms) => (ms < END_OF_CALENDAR_MS ? dateFormat.format(ms) : "after the year 9999");
 
 /** Compare names in natural order, so that node-2 comes before node-10. */
 export const compareNames = new Intl.Collator("en", { numeric: true }).compare;

@@ -75,7 +75,9 @@ function SafetySummary({ status, clusterStatus, nodes, isUnknown }) {
   const scores = Object.values(clusterStatus?.healthScores ?? {});
   const unsafeReasons = isUnknown ? ["the state of the cluster is unknown"] : reasonsNotToStart(status, clusterStatus);
   const activeCount = nodes?.filter((node) => nodeState(node, clusterStatus) === "active").length ?? "–";
-  const spareVoters = quorum.reachable.length - Math.floor(quorum.voters.length / 2) - 1;
+  const unableToVote = [...(quorum.recovering ?? []), ...(quorum.diskFull ?? [])];
+  const availableCount = quorum.reachable.filter((name) => !unableToVote.includes(name)).length;
+  const spareVoters = availableCount - Math.floor(quorum.voters.length / 2) - 1;
   return (
     <section class={`answer ${unsafeReasons.length ? "doubt" : "good"}`}>
       <div class="said">
@@ -117,7 +119,7 @@ function SafetySummary({ status, clusterStatus, nodes, isUnknown }) {
           <dd>
             {quorum.hasQuorum
               ? `${activeCount} of ${status.nodes.total} active`
-              : `${quorum.reachable.length} of ${formatCount(quorum.voters.length, "voter")} reachable`}
+              : `${availableCount} of ${formatCount(quorum.voters.length, "voter")} ${unableToVote.length ? "can vote" : "reachable"}`}
           </dd>
         </div>
         <div>
