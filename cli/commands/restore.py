@@ -1,4 +1,4 @@
-"""`raftchaos restore`: create a new cluster from a backup."""
+"""`raftchaos restore`: create a new cluster from a backup, or from the data directory of an early release."""
 
 from __future__ import annotations
 
@@ -20,9 +20,13 @@ from raftchaos.peer.config import DEFAULT_RAFT_LISTEN
     metavar="DIR",
     required=True,
     type=click.Path(path_type=Path),
-    help="A folder that no peer has used; `raftchaos peer --data-dir DIR` starts the cluster from it.",
+    help="A folder that no peer has used, or FILE itself if that is a data directory. The peer starts on it.",
 )
-@click.option("--name", metavar="NAME", help="Name of the peer; default: the name of this host.")
+@click.option(
+    "--name",
+    metavar="NAME",
+    help="Name of the peer; default: that in the data directory FILE, or the name of this host.",
+)
 @click.option(
     "--raft-listen",
     metavar="HOST:PORT",
@@ -42,6 +46,9 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     values from the environment, so a schedule that needs one has to be saved again. If faults may have been active at
     the time of the backup, the cluster is created, but they are named and the exit code is 6.
 
+    FILE can also be the data directory of a stopped peer of 0.3.0 or earlier. Its recording, reports and proxies are
+    then kept too, as are those of the peers that join with their old directories.
+
     \b
     Example:
       raftchaos restore cluster.backup --data-dir /var/lib/raftchaos --name node-1
@@ -49,16 +56,28 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     """
     from raftchaos.common.system.clock import SystemClock
     from raftchaos.peer.config import check_name, default_name
+    from raftchaos.peer.lifecycle.conversion import restore_directory
+    from raftchaos.peer.lifecycle.former_scans import SCANS_FILE
     from raftchaos.peer.lifecycle.join import advertised_address
     from raftchaos.peer.lifecycle.recovery import read_backup, restore
 
-    peer_name = name or default_name()
-    check_name(peer_name, "--name")
-    backup = read_backup(file)
     address = advertised_address(raft_listen, advertise)
-    cluster_id, restoration = restore(
-        backup, absolute_path(data_dir), name=peer_name, address=address, clock=SystemClock()
-    )
+    if name:
+        check_name(name, "--name")
+    if file.is_dir():
+        result = restore_directory(
+            absolute_path(file), absolute_path(data_dir), name=name, address=address, clock=SystemClock()
+        )
+    else:
+        name = name or default_name()
+        check_name(name, "--name")
+        result = restore(read_backup(file), absolute_path(data_dir), name=name, address=address, clock=SystemClock())
+    cluster_id = result.cluster_id
+    peer_name = result.name
+    backup = result.saved
+    restoration = result.state
+    scans_file = data_dir / SCANS_FILE
+    has_scans = scans_file.exists()
     data = {
         "cluster": cluster_id,
         "name": peer_name,
@@ -69,6 +88,7 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
         "nodesDropped": list(restoration.dropped_nodes),
         "schedulesSuspended": list(restoration.suspended_schedules),
         "missingSecrets": restoration.missing_secrets,
+        "scansFile": str(scans_file) if has_scans else None,
         "unconfirmedFaults": restoration.unconfirmed_faults,
     }
     schedule_lines = [
@@ -86,6 +106,7 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
         f"created the cluster {cluster_id} with the state of {escape(backup.peer)} at index {backup.index}",
         f"ended {len(restoration.ended_tasks)} unfinished tasks, dropped {len(restoration.dropped_nodes)} nodes",
         *schedule_lines,
+        *([f"scans are no longer tasks, so those of the history are now in {escape(scans_file)}"] if has_scans else []),
         f"start it: raftchaos peer --name {escape(peer_name)} --data-dir {escape(data_dir)}",
         *unconfirmed_parts(restoration.unconfirmed_faults),
     )

@@ -10,6 +10,7 @@ reads that state and proposes the next commands.
 - `autopilot` decides which members vote, and which failed nodes are removed.
 - `reverts` decides whether faults may be called reverted.
 - `restore` turns a backup into the initial state of a new cluster.
+- `conversion` turns the log of a release before 0.4.0 into a snapshot.
 - `secrets` keeps the secret values of experiments out of results and backups.
 - `task_records` defines what each node has observed during a task.
 - `log_clock` supplies timestamps that do not jump during a task.

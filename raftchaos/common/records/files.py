@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import shlex
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
 from raftchaos.common.errors import DiskFull, HostEnvironmentError, UnsupportedFormat
-from raftchaos.common.records.formats import DATA_DIRECTORY_FILES, MAX_HEADER_BYTES, Format
+from raftchaos.common.hints import RunCommand
+from raftchaos.common.records.formats import DATA_DIRECTORY, DATA_DIRECTORY_FILES, MAX_HEADER_BYTES, Format
 from raftchaos.common.records.record import unpack
 from raftchaos.common.system.files import corruption_error, read_regular_file, replace_from_reserve, write_atomically
 
-_IDENTITY_HEADER_OF_0_3_0: Final = b"raftchaos data-directory 15\n"
+IDENTITY_FILE: Final = "identity.msgpack"
+_HEADERS_BEFORE_0_4_0: Final = tuple(replace(DATA_DIRECTORY, version=version).header for version in (13, 14, 15))
+"""The first lines of the identity files of 0.1.0, 0.2.0 and 0.3.0."""
 
 
 def write_record(path: Path, file_format: Format, value: Any, *, reserve: Path | None = None) -> None:
@@ -57,10 +62,10 @@ def read_record[T](path: Path, file_format: Format, value_type: type[T]) -> T | 
         raise corruption_error(path, str(error)) from error
 
 
-def is_directory_of_0_3_0(data_dir: Path) -> bool:
-    """Return whether release 0.3.0 has written a data directory. Only its undo journal can still be read."""
+def needs_conversion(data_dir: Path) -> bool:
+    """Return whether a release before 0.4.0 wrote a data directory; see `raftchaos.peer.lifecycle.conversion`."""
     try:
-        return read_regular_file(data_dir / "identity.msgpack", MAX_HEADER_BYTES).startswith(_IDENTITY_HEADER_OF_0_3_0)
+        return read_regular_file(data_dir / IDENTITY_FILE, MAX_HEADER_BYTES).startswith(_HEADERS_BEFORE_0_4_0)
     except OSError:
         return False
 
@@ -71,11 +76,13 @@ def check_format_versions(data_dir: Path) -> None:
     No file is changed. Damaged or unreadable files are ignored here, because only the code that uses a file knows
     whether raftchaos can run without that file.
     """
-    if is_directory_of_0_3_0(data_dir):
+    if needs_conversion(data_dir):
         raise UnsupportedFormat(
-            f"found a data directory of raftchaos 0.3.0 in {data_dir}, whose log this release does not apply",
-            hint="move the folder away. To keep the cluster's state, run `raftchaos backup FILE` while a peer of 0.3.0 "
-            "runs, and then `raftchaos restore FILE --data-dir DIR --name NAME` with this release and an empty folder",
+            f"a release before 0.4.0 wrote the data directory {data_dir}, which has to be converted first",
+            hint=RunCommand(
+                "stop its peer, and start it with this release, which converts the directory or says how to",
+                f"raftchaos peer --data-dir {shlex.quote(str(data_dir))}",
+            ),
         )
     for pattern, file_format in DATA_DIRECTORY_FILES.items():
         for path in sorted(data_dir.glob(pattern)):

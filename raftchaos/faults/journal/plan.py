@@ -42,6 +42,7 @@ PLUGIN_STEP_PREFIX: Final = "plugin:"
 
 _STEP_HANDLERS: Final[dict[str, str]] = {
     "kubernetes.revert": "raftchaos.faults.kubernetes.remote_journal:revert",
+    "network.calls": "raftchaos.faults.network.undo:end_outbound_redirect",
     "network.delay": "raftchaos.faults.network.undo:kill_delay_worker",
     "network.queue": "raftchaos.faults.network.undo:remove_qdisc",
     "plugins.revert": "raftchaos.faults.plugins.executables:revert",

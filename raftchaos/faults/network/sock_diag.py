@@ -145,6 +145,15 @@ def list_used_since(started_at: float) -> list[TcpSocket]:
     return [connection for connection in list_established() if connection.received_seconds_ago < max_age_seconds]
 
 
+def list_proxied(port: int) -> list[TcpSocket]:
+    """Return the client sockets that connected to the remote port `port` but were redirected to the proxy."""
+    connections = list_established()
+    proxy_clients = {connection.remote for connection in connections if connection.is_proxy_socket}
+    return [
+        connection for connection in connections if connection.remote.port == port and connection.local in proxy_clients
+    ]
+
+
 def close(connections: Iterable[TcpSocket]) -> int:
     """Reset the connections, and return how many were reset. The processes that own them get ECONNABORTED.
 

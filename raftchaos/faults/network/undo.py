@@ -10,6 +10,7 @@ libraries.
 from __future__ import annotations
 
 import contextlib
+import shutil
 from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
@@ -122,6 +123,19 @@ def delete_injection(step: dict[str, Any]) -> dict[str, int]:
     if isinstance(result, RevertFailed):
         raise result
     return result
+
+
+def end_outbound_redirect(step: dict[str, Any]) -> dict[str, int]:
+    """Delete the rules with which release 0.2.0 or earlier redirected a pod's outgoing connections to a proxy.
+
+    The step's `port` is the original destination port of those connections. They would hang without the rules, so they
+    are closed. The step's `folder`, which holds copies of the pod's TLS keys, is deleted too. Raises `RevertFailed`.
+    """
+    shutil.rmtree(step["folder"], ignore_errors=True)
+    effect = delete_injection(step)
+    with contextlib.suppress(CommandError, NamespaceGoneError):
+        netns.call_in(namespace_of_step(step), lambda: sock_diag.close(sock_diag.list_proxied(int(step["port"]))))
+    return effect
 
 
 def kill_delay_worker(step: dict[str, Any]) -> dict[str, int]:

@@ -20,7 +20,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import Conflict, DataCorrupt, DiskFull, HostEnvironmentError
 from raftchaos.common.identity.private_files import check_directory_writers
 from raftchaos.common.records import formats
-from raftchaos.common.records.files import check_format_versions, read_record, write_record
+from raftchaos.common.records.files import IDENTITY_FILE, check_format_versions, read_record, write_record
 from raftchaos.common.records.record import Count, Record
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.files import open_lock
@@ -75,22 +75,12 @@ class DataDirectory:
             if path.exists():
                 check_directory_writers(path)
                 check_format_versions(path)
-            # `open_lock` works even on a read-only disk, so the peer can still revert faults left by its previous
-            # start.
-            self._lock_fd = open_lock(path / "lock")
+            self._lock_fd = lock_directory(path)
         except OSError as error:
             raise HostEnvironmentError(
                 f"cannot use the data directory {path}: {error.strerror}",
                 hint="choose a folder that this user may write to with --data-dir",
             ) from error
-        try:
-            fcntl.flock(self._lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError:
-            os.close(self._lock_fd)
-            raise HostEnvironmentError(
-                f"the data directory {path} is in use by another peer",
-                hint="stop that peer, or give this one its own folder with --data-dir",
-            ) from None
         self.identity = read_identity(path)
         self.is_identity_stored = True
         """False if `identity` is only in memory because the disk was full. `store_identity` then makes up for that."""
@@ -179,7 +169,7 @@ class DataDirectory:
             self.store_identity()
 
     def _write(self, identity: StoredIdentity) -> None:
-        write_record(self.path / "identity.msgpack", formats.DATA_DIRECTORY, identity)
+        write_record(self.path / IDENTITY_FILE, formats.DATA_DIRECTORY, identity)
         self.identity = identity
         self.is_identity_stored = True
 
@@ -188,9 +178,29 @@ class DataDirectory:
         os.close(self._lock_fd)
 
 
+def lock_directory(data_dir: Path) -> int:
+    """Lock a data directory, and return the descriptor that holds the lock.
+
+    Raises:
+        HostEnvironmentError: If another process holds the lock.
+        OSError: If the lock file cannot be opened.
+    """
+    # `open_lock` works even on a read-only disk, so the peer can still revert faults left by its previous start.
+    lock_fd = open_lock(data_dir / "lock")
+    try:
+        fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError:
+        os.close(lock_fd)
+        raise HostEnvironmentError(
+            f"the data directory {data_dir} is in use by another peer",
+            hint="stop that peer, or give this one its own folder with --data-dir",
+        ) from None
+    return lock_fd
+
+
 def read_identity(data_dir: Path) -> StoredIdentity | None:
     """Return the identity in a data directory, or None if no peer has started there. Raises `DataCorrupt`."""
-    file = data_dir / "identity.msgpack"
+    file = data_dir / IDENTITY_FILE
     identity = read_record(file, formats.DATA_DIRECTORY, StoredIdentity)
     if identity is None and (data_dir / "raft").exists():
         raise DataCorrupt(f"{file} is missing, but {data_dir / 'raft'} exists")

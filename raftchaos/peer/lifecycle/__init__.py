@@ -7,6 +7,8 @@
 - `address_book` keeps the addresses of the other members up to date.
 - `owned_tasks` cancels the tasks whose owner has ended, and `shutdown` detects when the peer must stop.
 - `upgrade` checks the data of an earlier release before it is converted.
+- `conversion` converts the directory of a release before 0.4.0, once `leftover_faults` has reverted its faults.
+  `former_scans` saves the scans of such a release.
 - `reload` starts the main process anew while the proxies keep relaying. `reload_check` first checks the new settings,
   and `handover` passes on what it has accepted. `stop_signals` keeps a signal from being lost meanwhile.
 - `recovery` restores a lost cluster from a backup or from the data of a stopped peer.

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from raftchaos.cluster.consensus.storage import bootstrap
 from raftchaos.cluster.consensus.storage import force_new_cluster as raft_files
 from raftchaos.cluster.consensus.storage.force_new_cluster import LogSummary
+from raftchaos.cluster.conversion.scans import scans_in_snapshot
 from raftchaos.cluster.restore import RestoredState, prepare_restored_state
 from raftchaos.cluster.state_machine import backup
 from raftchaos.common.errors import Conflict, DataCorrupt, HostEnvironmentError, NotFound, UsageError
@@ -19,6 +20,7 @@ from raftchaos.common.identity.keystore import Keystore
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.files import write_atomically
 from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
+from raftchaos.peer.lifecycle.former_scans import save_scans
 from raftchaos.peer.lifecycle.upgrade import check_upgrade
 
 
@@ -83,16 +85,31 @@ def read_backup(path: Path) -> backup.Backup:
         raise DataCorrupt(f"{path} cannot be restored: {error}", hint="take another backup") from None
 
 
+@dataclass(frozen=True, slots=True)
+class Restoration:
+    """A new cluster of one peer, and what it was made from."""
+
+    cluster_id: str
+    name: str
+    """The name of the peer."""
+    saved: backup.Backup
+    state: RestoredState
+
+
 def restore(
-    saved: backup.Backup, data_dir: Path, *, name: str, address: str, clock: Clock
-) -> tuple[str, RestoredState]:
+    saved: backup.Backup,
+    data_dir: Path,
+    *,
+    name: str,
+    address: str,
+    clock: Clock,
+    add_files: Callable[[], None] = lambda: None,
+) -> Restoration:
     """Create a single-peer cluster from a backup, in an empty data directory.
 
     Args:
         address: The Raft address at which other peers will reach this one.
-
-    Returns:
-        The ID of the new cluster, and the restored state.
+        add_files: Called once the directory is locked and known to be unused, and before it gets its cluster.
 
     Raises:
         Conflict: If the directory already belongs to a peer.
@@ -112,6 +129,8 @@ def restore(
                 f"{data_dir} already belongs to the peer {directory.identity.name}",
                 hint="give an empty folder with --data-dir",
             )
+        save_scans(data_dir, scans_in_snapshot(saved.state))
+        add_files()
         # An incarnation is one start of a peer.
         directory.begin_incarnation(name, clock)
         cluster_id = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
@@ -130,7 +149,7 @@ def restore(
         directory.mark_raft_files_created()
     finally:
         directory.close()
-    return cluster_id, restored_state
+    return Restoration(cluster_id, name, saved, restored_state)
 
 
 def write_backup(path: Path, data: bytes) -> backup.Backup:

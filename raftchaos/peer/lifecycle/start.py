@@ -20,16 +20,16 @@ from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, Unsupp
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.identity.unix_socket import find_peer_pid
 from raftchaos.common.identity.usage_lock import UsageLock
-from raftchaos.common.records.files import is_directory_of_0_3_0
+from raftchaos.common.records.files import needs_conversion
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system import logs
 from raftchaos.common.system.files import is_locked
 from raftchaos.faults.journal.mirror import JournalMirror
-from raftchaos.faults.journal.offline_revert import open_runs, revert_all
 from raftchaos.faults.reaper.supervisor import restore_journal, start_reaper, start_reaper_for_dead_main
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.config import TOXIPROXY_TOKEN_VARIABLE, PeerSettings
 from raftchaos.peer.lifecycle.handover import Handover, send_handover
+from raftchaos.peer.lifecycle.leftover_faults import revert_leftover_faults
 from raftchaos.peer.lifecycle.stop_signals import HangupAction, StopSignals, hangup_action
 
 JOIN_TOKEN_VARIABLE: Final = "RAFTCHAOS_JOIN_TOKEN"
@@ -81,10 +81,11 @@ def _run_peer(
     spawn.reset_inherited_state()
     logs.set_up(settings.log_level, settings.log_format, settings.name)
     try:
+        if needs_conversion(settings.data_dir):
+            _convert_directory(settings, token_text)
         try:
             directory = DataDirectory(settings.data_dir)
         except UnsupportedFormat:
-            _revert_faults_of_0_3_0(settings.data_dir)
             raise  # Do not start a reaper, which would write to the directory.
         except HostEnvironmentError as error:
             with contextlib.suppress(OSError):
@@ -136,21 +137,13 @@ def _run_peer(
     return 0
 
 
-def _revert_faults_of_0_3_0(data_dir: Path) -> None:
-    """Revert the faults that a killed peer of release 0.3.0 has left, since no peer will start on its directory."""
-    if not is_directory_of_0_3_0(data_dir):
-        return
-    try:
-        if is_locked(data_dir / "lock") or not open_runs(data_dir):
-            return
-        result = revert_all(data_dir)
-    except (OSError, RaftchaosError) as error:
-        LOGGER.error("could not revert the faults that 0.3.0 may have left in %s: %s", data_dir, error)
-        return
-    for run in result.reverted:
-        LOGGER.warning("reverted run=%s, which 0.3.0 had left active", run)
-    for run, problem in result.problem_by_run.items():
-        LOGGER.error("could not revert run=%s, which 0.3.0 has left active: %s", run, problem)
+def _convert_directory(settings: PeerSettings, token_text: str) -> None:
+    """Convert the directory of a release before 0.4.0. Its faults are reverted first, even if that then fails."""
+    revert_leftover_faults(settings.data_dir)
+    from raftchaos.common.system.clock import SystemClock
+    from raftchaos.peer.lifecycle.conversion import convert_at_start
+
+    convert_at_start(settings, token_text, SystemClock())
 
 
 def check_reload(settings: PeerSettings, config: Mapping[str, Any] | None, running_peer: tuple[str, str, str]) -> None:

@@ -11,9 +11,12 @@ from pathlib import Path
 
 from raftchaos.cluster.consensus.entries import APPLY_COMMAND, CALL, Call
 from raftchaos.cluster.consensus.storage.bootstrap import raft_directory
-from raftchaos.cluster.consensus.storage.wal import read_stored_state
+from raftchaos.cluster.consensus.storage.journal import MemoryJournal
+from raftchaos.cluster.consensus.storage.wal import read_journal
+from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import commands, snapshot
 from raftchaos.common.errors import DataCorrupt, UnsupportedFormat, UsageError
+from raftchaos.common.records.files import IDENTITY_FILE
 from raftchaos.common.records.formats import DATA_DIRECTORY
 
 
@@ -23,18 +26,31 @@ def check_upgrade(data_dir: Path) -> None:
     No file is changed. Missing and damaged data is left to the code that uses it.
     """
     with contextlib.suppress(OSError, ValueError, DataCorrupt):
-        if (data_dir / "identity.msgpack").read_bytes().startswith(DATA_DIRECTORY.header):
+        if (data_dir / IDENTITY_FILE).read_bytes().startswith(DATA_DIRECTORY.header):
             return
-        stored_snapshot, entries = read_stored_state(raft_directory(data_dir))
+        journal = read_journal(raft_directory(data_dir))
         try:
-            if stored_snapshot is not None:
-                snapshot.unpack(stored_snapshot.state)
-            for payload, _, _ in entries:
-                if payload.startswith(CALL) and (call := Call.decode(payload)).method == APPLY_COMMAND:
-                    with contextlib.suppress(UsageError):  # Every release skips an invalid command.
-                        commands.decode(call.command)
+            if journal.snapshot is not None:
+                snapshot.unpack(journal.snapshot.state)
+            for entry in logged_commands(journal):
+                with contextlib.suppress(UsageError):  # Every release skips an invalid command.
+                    commands.decode(entry.command)
         except (UnsupportedFormat, commands.UnknownCommandError) as error:
             raise UnsupportedFormat(
                 f"the data directory {data_dir} cannot be upgraded, and was not converted: {error.message}",
                 hint="continue with the release that last used it, or start with an empty data directory",
             ) from None
+
+
+def logged_commands(journal: MemoryJournal) -> list[CommittedEntry]:
+    """Return the commands after a journal's snapshot, whether or not they are known to be committed.
+
+    Raises:
+        ValueError: If an entry is malformed.
+    """
+    entries = []
+    for payload, index, term in journal.entries:
+        is_new_call = index > journal.snapshot_index and payload.startswith(CALL)
+        if is_new_call and (call := Call.decode(payload)).method == APPLY_COMMAND:
+            entries.append(CommittedEntry(index, term, call.request_id, call.wall_ms, call.command))
+    return entries

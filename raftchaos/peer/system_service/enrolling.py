@@ -10,9 +10,11 @@ from raftchaos.cluster.messages.cluster import ClusterStatus
 from raftchaos.common.errors import Conflict, HostEnvironmentError
 from raftchaos.common.identity.local_data_dirs import SERVICE_DATA_DIR
 from raftchaos.common.identity.tokens import JoinToken
+from raftchaos.common.records.files import needs_conversion
 from raftchaos.common.system.files import Permissions, read_text, write_atomically
 from raftchaos.peer.agent.data_directory import read_identity
 from raftchaos.peer.config import peer_settings, read_config
+from raftchaos.peer.lifecycle.conversion import has_to_rejoin
 from raftchaos.peer.lifecycle.start import JOIN_TOKEN_VARIABLE
 from raftchaos.peer.system_service import unit
 from raftchaos.peer.system_service.leaving import delete_data, revert_faults
@@ -66,13 +68,13 @@ def enroll(options: Mapping[str, Any], token: JoinToken | None) -> ClusterStatus
 
 def _is_member() -> bool:
     identity = read_identity(SERVICE_DATA_DIR)
-    return identity is not None and identity.was_admitted
+    return identity is not None and identity.was_admitted and not needs_conversion(SERVICE_DATA_DIR)
 
 
 def _prepare_data_directory(name: str, *, joins: bool) -> None:
     """Refuse the directory of a member, and empty that of a failed attempt unless this attempt continues it."""
     identity = read_identity(SERVICE_DATA_DIR)
-    if identity is None:
+    if identity is None or (joins and has_to_rejoin(SERVICE_DATA_DIR)):
         return
     # The cluster may have registered the directory's ID with this name, and a single-use token with both.
     if not identity.was_admitted and joins and identity.name == name:

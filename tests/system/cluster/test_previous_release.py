@@ -1,4 +1,4 @@
-"""Tests the documented upgrades: of a cluster peer by peer, and from 0.3.0 with a backup.
+"""Tests the documented upgrades: of a cluster peer by peer, and from 0.3.0 with a restore.
 
 The previous release is built from its commit. It has an earlier protocol, so the two releases refuse each other. The
 upgraded peers are first a minority that waits, and then a majority that takes over from the old leader.
@@ -262,31 +262,32 @@ def test_an_upgrade_peer_by_peer_loses_no_request_and_no_task(
         assert "Traceback" not in peer.output()
 
 
-def test_a_cluster_of_0_3_0_refuses_a_reload_and_continues_from_its_backup(
+def test_a_cluster_of_0_3_0_refuses_a_reload_and_continues_from_its_directories(
     wheels: Wheels, cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("PYTHONPATH", raising=False)
-    backup = tmp_path / "cluster.backup"
     with contextlib.ExitStack() as stack:
         system = UpgradedCluster(cluster, build_wheel(export_commit(COMMIT_OF_0_3_0, tmp_path / "old")), stack)
         first, *others = system.peers
         system.wait_task(cluster.submit(system.document(), first, id="before"), first)
-        first.type("backup", str(backup), "--strong")
+        for peer in system.peers:
+            peer.type("proxy", "add", "added", f"127.0.0.1:{free_port()}", "127.0.0.1:1")
         first.install(wheels.current)
-        assert_refused(first.try_to_type("reload"), "raftchaos backup FILE")
+        assert_refused(first.try_to_type("reload"), "has to be converted first")
         assert first.status()["version"] == "0.3.0"
 
         for peer in system.peers:
             assert peer.stop() == 0
             peer.install(wheels.current)
         assert first.start().wait_exit() == 5
-        for peer in system.peers:
-            peer.data.rename(peer.data.with_name(f"{peer.name}-before-upgrade"))
-        run(first.programs / "raftchaos", "restore", backup, "--data-dir", first.data, "--name", first.name)
+        run(first.programs / "raftchaos", "restore", first.data, "--data-dir", first.data)
         wait_until(first.start().ready, 120, "the restored peer is ready")
         for peer in others:
             wait_until(peer.start(first.api).ready, 120, f"{peer.name} has joined")
         cluster.wait_ready()
 
         assert first.get("/api/v1/tasks/before")["verdict"] == system.ended_tasks["before"]["verdict"]
+        for peer in system.peers:
+            assert peer.get("/api/v1/tasks/before/report", timeout=60)["missingNodes"] == []
+            assert "added" in [proxy["name"] for proxy in peer.get("/api/v1/proxies")["proxies"]]
         assert system.run_task(first, command_line=first) == set(cluster.peers)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -13,9 +15,16 @@ from typing import Any
 import msgpack
 import pytest
 
+from raftchaos.analytics.recording import storage
 from raftchaos.cluster.consensus.entries import APPLY_COMMAND, Call
 from raftchaos.cluster.consensus.storage import bootstrap
 from raftchaos.cluster.state_machine import commands
+from raftchaos.common.records import formats
+from raftchaos.common.records.files import write_record
+from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.peer.agent.proxy_config import ProxyConfig
+from raftchaos.peer.lifecycle.conversion import ARCHIVE
+from tests.support.earlier_directories import DATA, add_voter, copy_directory
 from tests.support.processes.cluster_driver import (
     ApiError,
     Cluster,
@@ -23,11 +32,11 @@ from tests.support.processes.cluster_driver import (
     Shop,
     orchestration,
     outage,
+    run_raftchaos,
     wait_until,
 )
 from tests.support.processes.http_traffic import Sampler
 
-DATA = Path(__file__).parents[2] / "data"
 NEXT_RELEASE = Path(__file__).with_name("next_release.py")
 RELEASES = sorted(path.parent.name for path in DATA.glob("*/snapshot"))
 """The releases from whose data directories a peer continues."""
@@ -64,6 +73,7 @@ def test_a_peer_continues_from_the_data_directory_of_that_release(
     peer.start(extra=INSECURE)
     wait_until(peer.ready, 60, f"it is ready\n{peer.output()}")
     assert_shows_history(peer, expected_history(release))
+    assert peer.get("/api/v1/tasks/done/report", timeout=60)["missingNodes"] == []
     joined = cluster.add("node-2", peer)
     cluster.wait_ready()
     assert_shows_history(joined, expected_history(release))
@@ -80,6 +90,42 @@ def test_a_backup_of_that_release_is_restored(cluster: Cluster, tmp_path: Path, 
     peer.start()
     wait_until(peer.ready, 20, f"it is ready\n{peer.output()}")
     assert_shows_history(peer, expected_history(release))
+
+
+def test_a_larger_cluster_of_0_3_0_is_restored_at_one_peer_and_the_others_keep_their_files(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    for name in ("node-1", "node-2"):
+        peer = cluster.peers[name] = PeerProcess(name, tmp_path)
+        add_voter(copy_directory("0.3.0", "log", peer.data))
+        address = f"127.0.0.1:{free_port()}"
+        write_record(
+            peer.data / "proxies.msgpack", formats.PROXIES, [ProxyConfig("db", address, address, "127.0.0.1:1")]
+        )
+    first, second = cluster.peers.values()
+    old_log = (second.data / "raft" / "log").read_bytes()
+
+    assert second.start(first.api).wait_exit(60) == 5, "there is no restored cluster yet"
+    assert (second.data / "raft" / "log").read_bytes() == old_log
+    assert first.start().wait_exit(60) == 5
+    printed_command = re.search(r"`raftchaos (restore [^`]+)`", first.output())
+    assert printed_command is not None, first.output()
+    restored = run_raftchaos(*shlex.split(printed_command[1]))
+    assert restored.returncode == 0, restored.stderr
+    wait_until(first.start().ready, 60, "the restored peer is ready")
+    second.start(first.api)
+    cluster.wait_ready()
+
+    assert (second.data / ARCHIVE / "raft" / "log").read_bytes() == old_log
+    for peer in (first, second):
+        assert_shows_history(peer, expected_history("0.3.0"))
+        assert peer.get("/api/v1/tasks/done/report", timeout=60)["missingNodes"] == []
+        assert [proxy["name"] for proxy in peer.get("/api/v1/proxies")["proxies"]] == ["db"]
+        assert (peer.data / "reports" / "done.msgpack").exists()
+    wait_until(lambda: first.status()["stateHash"] == second.status()["stateHash"], 10, "they agree")
+    for peer in (second, first):
+        assert peer.stop() == 0, peer.output()
+        assert "web" in storage.load(peer.data).proxies(), "the recording has the traffic from before the upgrade"
 
 
 def test_a_peer_skips_and_keeps_a_report_and_a_recording_that_it_cannot_read(cluster: Cluster, tmp_path: Path) -> None:

@@ -24,22 +24,26 @@ from raftchaos.cluster.restore import prepare_restored_state
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.cluster.task_records.task_history import TaskRecord
 from raftchaos.common.errors import DataCorrupt, UnsupportedFormat
 from raftchaos.common.records import checksummed, formats
-from raftchaos.common.records.files import read_record, write_record
+from raftchaos.common.records.files import needs_conversion, read_record, write_record
 from raftchaos.common.records.formats import Format
 from raftchaos.common.records.migrations import MIGRATIONS, Migration
+from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.journal.offline_revert import revert_all
 from raftchaos.faults.process.procfs import ProcessStatus, read_process
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.peer.config import peer_settings
+from raftchaos.peer.lifecycle.conversion import convert_at_start
 from raftchaos.peer.lifecycle.recovery import force_new_cluster, read_backup
 from raftchaos.peer.lifecycle.upgrade import check_upgrade
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec
 from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
+from tests.support.earlier_directories import DATA, add_voter, copy_directory
 from tests.support.paths import REPOSITORY_ROOT
 
-DATA = Path(__file__).parents[2] / "data"
 RELEASES = re.findall(r"^## ([0-9.]+)$", (REPOSITORY_ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
 """The versions that the changelog does not mark as unreleased, the latest first."""
 SNAPSHOT_TASKS = 7
@@ -65,15 +69,16 @@ def contents(folder: Path) -> dict[Path, tuple[int, bytes]]:
 
 @pytest.fixture
 def directory_of_0_3_0(tmp_path: Path) -> Path:
-    folder = shutil.copytree(DATA / "0.3.0" / "log", tmp_path / "data")
-    folder.chmod(0o700)
+    """The directory of a peer that cannot convert it by itself, because its cluster had two voters."""
+    folder = copy_directory("0.3.0", "log", tmp_path / "data")
+    add_voter(folder)
     return folder
 
 
 @pytest.fixture
 def old_directory(directory_of_0_3_0: Path) -> Path:
-    """A data directory whose version precedes that of 0.3.0."""
-    write_record(directory_of_0_3_0 / "identity.msgpack", replace(formats.DATA_DIRECTORY, version=14), {})
+    """A data directory whose version precedes that of the first release."""
+    write_record(directory_of_0_3_0 / "identity.msgpack", replace(formats.DATA_DIRECTORY, version=12), {})
     return directory_of_0_3_0
 
 
@@ -222,11 +227,24 @@ def test_a_snapshot_or_command_without_a_migration_is_refused(monkeypatch: pytes
 @pytest.mark.parametrize("release", sorted({RELEASES[0], *(folder.parent.name for folder in DATA.glob("*/snapshot"))}))
 def test_the_data_of_every_release_can_be_opened(tmp_path: Path, release: str) -> None:
     for kind in ("log", "snapshot"):
-        folder = shutil.copytree(DATA / release / kind, tmp_path / kind)
-        folder.chmod(0o700)
+        folder = copy_directory(release, kind, tmp_path / kind)
+        if needs_conversion(folder):
+            convert_at_start(peer_settings({"data-dir": folder}, {}), "", SystemClock())
         check_upgrade(folder)
         with contextlib.closing(DataDirectory(folder)) as directory:
             assert directory.identity is not None
+
+
+@pytest.mark.parametrize("folder", sorted(DATA.glob("*/log/reports")), ids=lambda folder: folder.parents[1].name)
+def test_the_reports_of_every_release_have_their_tasks_and_observations(folder: Path) -> None:
+    records = {file.stem: read_record(file, formats.TASK_REPORT, TaskRecord) for file in folder.iterdir()}
+    for task_id, record in records.items():
+        assert record is not None
+        assert record.task_with_runs is not None
+        assert record.task_with_runs.task.id == task_id
+    done = records["done"]
+    assert done is not None
+    assert done.traffic
 
 
 @pytest.mark.parametrize("file", sorted(DATA.glob("*/cluster.backup")), ids=lambda file: file.parent.name)
@@ -304,7 +322,7 @@ def test_a_snapshot_is_migrated(monkeypatch: pytest.MonkeyPatch) -> None:
 # ---- Files of an earlier build
 
 
-@pytest.mark.parametrize("header", [b"raftchaos backup 15\n", b"raftchaos record 1\n"])
+@pytest.mark.parametrize("header", [b"raftchaos backup 13\n", b"raftchaos record 1\n"])
 def test_a_backup_of_an_earlier_build_is_refused(tmp_path: Path, header: bytes) -> None:
     (tmp_path / "cluster.backup").write_bytes(checksummed.seal(header, b"content"))
     with pytest.raises(UnsupportedFormat, match=r"cluster\.backup was written by an earlier build"):
@@ -366,7 +384,7 @@ def test_a_peer_leaves_the_directory_of_an_earlier_build_to_the_command_that_it_
 
 def test_a_directory_of_0_3_0_without_faults_is_refused_and_left_untouched(directory_of_0_3_0: Path) -> None:
     before = contents(directory_of_0_3_0)
-    assert "`raftchaos backup FILE`" in refusal_of_peer(directory_of_0_3_0)
+    assert "`raftchaos restore " in refusal_of_peer(directory_of_0_3_0)
     assert contents(directory_of_0_3_0) == before
 
 
@@ -387,6 +405,18 @@ def test_the_faults_of_a_running_peer_of_0_3_0_stay_active(directory_of_0_3_0: P
         fcntl.flock(lock, fcntl.LOCK_EX)
         refusal_of_peer(directory_of_0_3_0)
         assert is_paused()
+
+
+def test_the_redirect_of_a_pod_that_0_2_0_has_left_is_reverted(directory_of_0_3_0: Path, tmp_path: Path) -> None:
+    keys = tmp_path / "keys"
+    keys.mkdir()
+    gone_namespace = {"inode": 1, "path": str(tmp_path / "gone")}
+    step = {"do": "network.calls", "name": "old", "table": "old", "port": 443, "folder": str(keys), **gone_namespace}
+    entry = {"t": "open", "run": "old/1/0/a/1", "epoch": 0, "kind": "continuous", "plan": [step], "holder": ""}
+    with (directory_of_0_3_0 / "undo" / "journal").open("ab") as journal:
+        journal.write(checksummed.encode_record(msgpack.packb(entry)))
+    assert revert_all(directory_of_0_3_0).reverted == ("old/1/0/a/1",)
+    assert not keys.exists()
 
 
 def test_a_directory_whose_log_has_no_migration_is_not_converted(

@@ -120,15 +120,40 @@ def _parse_log(data: bytes) -> _LogContent:
     return _LogContent(header, replace(batch, entries=entries), valid_bytes=last_record_end)
 
 
-def read_stored_state(directory: Path) -> tuple[Snapshot | None, list[LogEntry]]:
-    """Return the snapshot in a folder, if any, and the entries after it. Unlike a journal, this changes no file.
+def read_journal(directory: Path) -> MemoryJournal:
+    """Return the snapshot and the log in a folder. Unlike opening a `DurableJournal`, this changes no file.
 
     Raises the errors of `DurableJournal`.
     """
-    entries = _read_log(directory / "log").merged_batches.entries
+    header, stored_batch, _ = _read_log(directory / "log")
     snapshot = _read_snapshot(directory / "snapshot")
-    snapshot_index = 0 if snapshot is None else snapshot.index
-    return snapshot, [(payload, index, term) for payload, index, term in entries if index > snapshot_index]
+    later_entries = _entries_after(snapshot, header, stored_batch.entries, directory / "snapshot")
+    try:
+        return MemoryJournal(later_entries or [], snapshot)
+    except ValueError as error:
+        raise files.corruption_error(directory / "log", f"a membership change is invalid: {error}") from None
+
+
+def _entries_after(
+    snapshot: Snapshot | None, header: LogHeader, entries: list[LogEntry], snapshot_path: Path
+) -> list[LogEntry] | None:
+    """Return the entries that follow the snapshot, or None if the log does not contain the snapshot's last entry.
+
+    The log is older than the snapshot if the peer stopped during a checkpoint, after renaming the snapshot file but
+    before renaming the log file.
+    """
+    # This is the number of entries at the start of the log that the snapshot already includes.
+    covered_count = (0 if snapshot is None else snapshot.index) - header.snapshot_index
+    if covered_count < 0:
+        problem = "it is missing" if snapshot is None else f"it ends with entry {snapshot.index}"
+        first_index = header.snapshot_index + 1
+        raise files.corruption_error(snapshot_path, f"{problem}, but the log begins with entry {first_index}")
+    if snapshot is None or covered_count == 0:
+        return entries
+    if covered_count > len(entries):
+        return None
+    _, _, last_covered_term = entries[covered_count - 1]
+    return entries[covered_count:] if last_covered_term == snapshot.term else None
 
 
 def _read_snapshot(path: Path) -> Snapshot | None:
@@ -200,7 +225,7 @@ class DurableJournal(MemoryJournal):
         self.header, stored_batch, valid_bytes = _read_log(self.path)
         self._check_owner(cluster_id, name)
         snapshot = _read_snapshot(self.snapshot_path)
-        later_entries = self._entries_after(snapshot, stored_batch.entries)
+        later_entries = _entries_after(snapshot, self.header, stored_batch.entries, self.snapshot_path)
         try:
             super().__init__(later_entries or [], snapshot)
         except ValueError as error:
@@ -227,25 +252,6 @@ class DurableJournal(MemoryJournal):
                 f"it belongs to peer {header.name!r} of cluster {header.cluster_id}, "
                 f"expected {name!r} of {cluster_id or header.cluster_id}",
             )
-
-    def _entries_after(self, snapshot: Snapshot | None, entries: list[LogEntry]) -> list[LogEntry] | None:
-        """Return the entries that follow the snapshot, or None if the log does not contain the snapshot's last entry.
-
-        The log is older than the snapshot if the peer stopped during a checkpoint, after renaming the snapshot file but
-        before renaming the log file.
-        """
-        # This is the number of entries at the start of the log that the snapshot already includes.
-        covered_count = (0 if snapshot is None else snapshot.index) - self.header.snapshot_index
-        if covered_count < 0:
-            problem = "it is missing" if snapshot is None else f"it ends with entry {snapshot.index}"
-            first_index = self.header.snapshot_index + 1
-            raise files.corruption_error(self.snapshot_path, f"{problem}, but the log begins with entry {first_index}")
-        if snapshot is None or covered_count == 0:
-            return entries
-        if covered_count > len(entries):
-            return None
-        _, _, last_covered_term = entries[covered_count - 1]
-        return entries[covered_count:] if last_covered_term == snapshot.term else None
 
     def _resume(self, valid_bytes: int) -> None:
         """Load the term and vote, open the log for appending, and detect files that were restored from a backup."""
