@@ -31,7 +31,7 @@ from raftchaos.faults.selection.model import Traffic
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.traffic_access import check_addresses
 from raftchaos.proxy.control.interface import ProxyControl
-from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.results.coverage import TLS_REQUIRED_COUNTER, MissCause
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.proxy.spec.redirects import RedirectRules, RedirectSpec
 from raftchaos.proxy.tls import pod_certificates
@@ -185,6 +185,8 @@ class SharedRedirect:
     async def _inspect_direct_connections(self, *, may_close: bool) -> None:
         """Close the connections that bypass the proxy if `may_close` is set, and count the rest as missed."""
         async with self._inspection_lock:
+            if await self._is_released():
+                return
             # The follower also knows the service's current processes, which change no rule.
             plan = replace(self.plan, traffic=self._follower.traffic) if self._follower else self.plan
             direct = plan.direct_connections(self._own_pids(), set(self._ports.values()))
@@ -223,6 +225,16 @@ class SharedRedirect:
         except RaftchaosError:
             return False
         return not self._injected_keys.isdisjoint(active_faults)
+
+    async def _is_released(self) -> bool:
+        """Return whether the proxy process has let the clients go for lack of TLS, so that they rightly bypass it."""
+        if not self.plan.disables_tls:
+            return False
+        try:
+            effects = await self._proxy.effects()
+        except RaftchaosError:
+            return False
+        return any(TLS_REQUIRED_COUNTER in effects.get(key, {}) for key in self._injected_keys)
 
     async def _stop_following(self) -> None:
         if self._follower is not None:

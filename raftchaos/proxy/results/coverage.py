@@ -92,6 +92,9 @@ NOT_HTTP_COUNTER: Final = "skipped_not_http"
 SUBSCRIBED_COUNTER: Final = "subscribed"
 """The counter of Redis connections that only receive messages, after MONITOR, SYNC or PSYNC."""
 
+TLS_REQUIRED_COUNTER: Final = "tls_required"
+"""1 if the fault's redirect has let its clients go, because they could not log in without TLS."""
+
 NOT_MATCHED_COUNTERS: Final = frozenset(
     {
         UNMATCHED_COUNTER,
@@ -117,7 +120,16 @@ _TRAFFIC_MEASUREMENTS: Final = CALL_COUNTERS | {
     "pieces",
 }
 _CONNECTION_MEASUREMENTS: Final = frozenset(
-    {"closed", "closed_before", "connections", "cut_at_end", "refused", "tls_ended", "tls_refused"}
+    {
+        "closed",
+        "closed_before",
+        "connections",
+        "cut_at_end",
+        "refused",
+        "tls_ended",
+        "tls_refused",
+        TLS_REQUIRED_COUNTER,
+    }
 )
 _PACKET_MEASUREMENTS: Final = frozenset({"dropped", "delayed_packets", "packets_in", "packets_out"})
 _PROCESS_MEASUREMENTS: Final = frozenset(

@@ -30,7 +30,7 @@ from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.calls import take_call_log
 from raftchaos.proxy.measurement.effects import Effects
-from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.results.coverage import TLS_REQUIRED_COUNTER, MissCause
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.runtime.callers import CallerTable
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
@@ -183,6 +183,22 @@ class DataPlane:
 
         asyncio.get_running_loop().call_soon(end_redirect)  # The connection is still handling its data.
 
+    def on_tls_required(self, proxy: ProxyServer) -> None:
+        """Release the redirect of a proxy, if it has one, because its clients cannot do without TLS."""
+        name = proxy.spec.name
+        if self.proxies.get(name) is proxy and name in self._redirects:
+            self._redirects[name].release()
+            self._count_released_clients(name)
+
+    def _count_released_clients(self, name: str) -> None:
+        """Make each fault on a released redirect report that the clients have escaped it, with their TLS."""
+        if name not in self._redirects or not self._redirects[name].is_released:
+            return
+        for entry in self.fault_table.entries_on(name):
+            if TLS_REQUIRED_COUNTER not in entry.fault.effect.report():
+                entry.fault.effect.add(TLS_REQUIRED_COUNTER)
+                entry.fault.effect.add(MissCause.TLS)
+
     def _end_redirect(self, name: str) -> None:
         """End a redirect and its faults, if there is one, and begin to close it. Its name is free at once."""
         redirect = self._redirects.pop(name, None)
@@ -319,6 +335,7 @@ class DataPlane:
         # Use the same time throughout. Otherwise, a pulse that switches in between would be missed.
         now = self.clock.boot()
         entries = self.fault_table.entries_on(name)
+        self._count_released_clients(name)
         if (proxy := self.proxies.get(name)) is not None:
             proxy.must_be_http = name in self._redirects and any(entry.spec.must_be_http for entry in entries)
             proxy.forbids_link_local = any(entry.spec.forbids_link_local for entry in entries)

@@ -79,6 +79,7 @@ from raftchaos.proxy.runtime.upstream import (
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from raftchaos.proxy.tls.alpn import connect_with_alpn
 from raftchaos.proxy.tls.pinning import PinningDetector, TlsClientKey
+from raftchaos.proxy.tls.plain_login import TlsRequirementGuard
 from raftchaos.proxy.tls.sni import PassthroughRelay, peek_client_hello
 from raftchaos.proxy.tls.starttls import POSTGRESQL_ALPN, StartTlsProtocol, StartTlsSession
 from raftchaos.proxy.tls.starttls_upstream import UpstreamStartTls
@@ -108,6 +109,10 @@ class SharedResources(Protocol):
         """End the redirect of a proxy, because one of its connections had to be HTTP but is not."""
         ...
 
+    def on_tls_required(self, proxy: ProxyServer) -> None:
+        """End the redirect of a proxy, if it has one, because its clients cannot do without the TLS that it refuses."""
+        ...
+
 
 class ProxyServer:
     """Accepts clients on one port and relays their connections to the upstream service."""
@@ -125,6 +130,7 @@ class ProxyServer:
         self.must_be_http = False
         """Whether a new connection that does not begin as HTTP ends the proxy's redirect."""
         self._http_guard = HttpGuard(spec, callers, partial(shared.on_other_protocol, self))
+        self._tls_guard = TlsRequirementGuard(partial(shared.on_tls_required, self))
         self.forbids_link_local = False
         """Whether the proxy has a fault that must not reach the traffic of a link-local address."""
         self.sockets = sockets
@@ -226,6 +232,7 @@ class ProxyServer:
     async def stop(self, *, resets_connections: bool = False) -> None:
         """Stop accepting, and close or reset the open connections."""
         self._http_guard.close()
+        self._tls_guard.close()
         for listener in self._listeners:
             await listener.stop()
         for connection in list(self._connections):
@@ -261,8 +268,17 @@ class ProxyServer:
         if self._starttls_termination is not None:
             self._starttls_termination.refresh()
         context = None if self._starttls_termination is None else self._starttls_termination.context
-        session = StartTlsSession(context, connection.engine.add_protocol_note, encrypts_upstream=self.cluster is None)
-        return StartTlsProtocol(connection.client, session, self._on_starttls_rejected)
+        session = StartTlsSession(
+            context,
+            connection.engine.add_protocol_note,
+            encrypts_upstream=self.cluster is None,
+            on_plain_connection=self._tls_guard.on_plain_connection,
+        )
+        return StartTlsProtocol(connection.client, session, self._on_starttls_rejected, self._on_tls_missed)
+
+    def _on_tls_missed(self) -> None:
+        if not self.injected_faults:  # A fault may have imitated the server's rejection.
+            self._tls_guard.on_login_failed()
 
     def _on_starttls_rejected(self) -> None:
         """Relay TLS unchanged from now on, unless the user has asked for it to be terminated."""

@@ -9,6 +9,9 @@ that listens.
 
 To *drain* a redirect is to close each connection while it is idle. Only the main process asks for that, before a
 regular end. Whatever else ends a redirect, such as the lease or the reaper, closes the connections at once.
+
+To *release* a redirect is to delete its rules for good, so that the clients connect to their servers directly. Its
+proxy and its faults stay until they are reverted, and the task goes on with the steps that need no redirect.
 """
 
 from __future__ import annotations
@@ -70,6 +73,7 @@ class HostedRedirect:
         self._proxy = proxy
         self._nat_sockets = () if nat_table is None else (nat_table, _closed_last_at_exit(nat_table))
         self._on_abandoned = on_abandoned
+        self.is_released = False
         self._rules: socket.socket | None = None
         self._renewal_timer: asyncio.TimerHandle | None = None
         self._first_fault_timer = asyncio.get_running_loop().call_later(limits.LEASE_SECONDS, on_abandoned)
@@ -81,8 +85,16 @@ class HostedRedirect:
     def set_rules(self, rules: socket.socket, renewal: bytes) -> None:
         """Take ownership of the socket of new rules, and delete the previous rules."""
         self._delete_rules()
+        if self.is_released:
+            rules.close()
+            return
         self._rules = rules
         self._renew(rules, renewal)
+
+    def release(self) -> None:
+        """Let all new connections go directly to their destinations, even if new rules arrive."""
+        self.is_released = True
+        self._delete_rules()
 
     def _renew(self, rules: socket.socket, renewal: bytes) -> None:
         if _transact(rules, renewal):

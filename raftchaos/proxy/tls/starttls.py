@@ -15,11 +15,12 @@ import contextlib
 import re
 import ssl
 from collections.abc import Callable
-from typing import Any, Final, cast
+from typing import Any, Final, Literal, cast
 
 from raftchaos.common import limits
 from raftchaos.proxy.protocols.smtp import GREETING as SMTP_GREETING
 from raftchaos.proxy.runtime.endpoints import SocketEndpoint
+from raftchaos.proxy.tls.plain_login import PlainLogin
 
 _POSTGRESQL_SSL_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"
 _POSTGRESQL_GSSENC_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x30"
@@ -55,6 +56,7 @@ class StartTlsSession:
         add_protocol_note: Callable[[str, str], None],
         *,
         encrypts_upstream: bool = False,
+        on_plain_connection: Callable[[], None] = lambda: None,
     ) -> None:
         """Create the session for a new connection.
 
@@ -64,7 +66,11 @@ class StartTlsSession:
                 (the proxy terminates TLS) or `tls_refused`.
             encrypts_upstream: Whether `UpstreamStartTls` can repeat a MySQL client's SSLRequest to a server that
                 offers TLS.
+            on_plain_connection: Called if the client speaks first, and does not ask for TLS.
         """
+        self._on_plain_connection = on_plain_connection
+        self.plain_login: PlainLogin | None = None
+        """The login that follows a refusal of TLS, if there was one."""
         self._encrypts_upstream = encrypts_upstream
         self.mysql_ssl_request = b""
         """The SSLRequest to repeat to the server, once a MySQL client has sent one."""
@@ -98,6 +104,8 @@ class StartTlsSession:
         Raises:
             ssl.SSLError: TLS has failed, or the login data is too large.
         """
+        if self.plain_login is not None:
+            self.plain_login.on_client_data()
         if self._tls is not None:
             self._incoming.write(data)
             data = self._read_plaintext(self._tls)
@@ -114,6 +122,8 @@ class StartTlsSession:
         Raises:
             ssl.SSLError: TLS has failed, or the login data is too large.
         """
+        if self.plain_login is not None:
+            self.plain_login.on_server_data(data)
         if self._server_handler is not None:
             self._server_buffer += data
             data = self._server_handler()
@@ -150,6 +160,10 @@ class StartTlsSession:
         self._client_buffer = b""
         return self.from_client(data)
 
+    def _refuse_tls(self, protocol: Literal["postgresql", "mysql"]) -> None:
+        self._add_protocol_note(protocol, "tls_refused")
+        self.plain_login = PlainLogin(protocol)
+
     def _pass_through(self) -> bytes:
         """Stop inspecting the client's data, and return what is buffered."""
         data = self._client_buffer
@@ -177,10 +191,13 @@ class StartTlsSession:
                 return self._start_tls("postgresql", self._context)
             self._outgoing.write(b"N")
             if request == _POSTGRESQL_SSL_REQUEST:
-                self._add_protocol_note("postgresql", "tls_refused")
+                self._refuse_tls("postgresql")
         # Wait for more data if the buffer could be the start of either request. They differ only in their last byte.
-        may_become_request = _POSTGRESQL_SSL_REQUEST[:-1].startswith(self._client_buffer)
-        return b"" if may_become_request else self._pass_through()
+        if _POSTGRESQL_SSL_REQUEST[:-1].startswith(self._client_buffer):
+            return b""
+        if self.plain_login is None:
+            self._on_plain_connection()
+        return self._pass_through()
 
     # ---- SMTP: the client sends STARTTLS, and the server agrees.
 
@@ -223,7 +240,7 @@ class StartTlsSession:
         if self._context is not None:
             self._client_handler = self._handle_mysql_ssl_request
         elif data[flag_index] & MYSQL_CLIENT_SSL:
-            self._add_protocol_note("mysql", "tls_refused")
+            self._refuse_tls("mysql")
         server_flags = data[flag_index]
         self._encrypts_upstream = self._encrypts_upstream and bool(server_flags & MYSQL_CLIENT_SSL)
         flags = server_flags & ~MYSQL_CLIENT_SSL if self._context is None else server_flags | MYSQL_CLIENT_SSL
@@ -300,9 +317,21 @@ def _first_mysql_packet(data: bytes) -> bytearray | None:
 class StartTlsProtocol(asyncio.Protocol):
     """The asyncio protocol of the client's socket, which passes plaintext on to the client's endpoint."""
 
-    def __init__(self, endpoint: SocketEndpoint, session: StartTlsSession, on_rejected: Callable[[], None]) -> None:
-        """Create the protocol. `on_rejected` is called if the client gives up after it has started TLS."""
+    def __init__(
+        self,
+        endpoint: SocketEndpoint,
+        session: StartTlsSession,
+        on_rejected: Callable[[], None],
+        on_tls_missed: Callable[[], None],
+    ) -> None:
+        """Create the protocol.
+
+        Args:
+            on_rejected: Called if the client gives up after it has started TLS.
+            on_tls_missed: Called once if the connection ends because TLS was refused.
+        """
         self._on_rejected = on_rejected
+        self._on_tls_missed = on_tls_missed
         self._endpoint = endpoint
         self._session = session
 
@@ -325,13 +354,21 @@ class StartTlsProtocol(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         self._report_rejection()
+        self._end_plain_login(has_client_left=True)
         return self._endpoint.eof_received()
 
     def _report_rejection(self) -> None:
         if self._session.is_in_handshake:
             self._on_rejected()
 
+    def _end_plain_login(self, *, has_client_left: bool) -> None:
+        login = self._session.plain_login
+        self._session.plain_login = None
+        if login is not None and login.has_needed_tls(has_client_left=has_client_left):
+            self._on_tls_missed()
+
     def connection_lost(self, exc: Exception | None) -> None:
+        self._end_plain_login(has_client_left=exc is not None)
         self._endpoint.connection_lost(exc)
 
     def pause_writing(self) -> None:

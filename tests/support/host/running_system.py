@@ -113,8 +113,8 @@ def running_system(folder: Path, *, is_repaired: bool = True) -> Iterator[Runnin
         yield system
 
 
-def start_postgres(host: Host) -> None:
-    """Start a PostgreSQL that trusts the user `shop`, and wait until it is ready."""
+def start_postgres(host: Host, *settings: str) -> None:
+    """Start a PostgreSQL that trusts the user `shop`, with further options, and wait until it is ready."""
     installations = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
     require(bool(installations), "PostgreSQL: apt-get install postgresql")
     programs = installations[-1]
@@ -123,7 +123,7 @@ def start_postgres(host: Host) -> None:
     host.run("wait $!", f"echo host all all samenet trust >> {data}/pg_hba.conf")
     # Unlike the default, this kind of shared memory leaves no files in the machine's /dev/shm.
     options = f"-h 0.0.0.0 -k {FILES} --fsync=off --dynamic_shared_memory_type=mmap"
-    start_as(host, "postgres", f"{programs}/postgres -D {data} {options}")
+    start_as(host, "postgres", f"{programs}/postgres -D {data} {options} {' '.join(settings)}")
     wait_for(host, f"{programs}/pg_isready --host={_SERVERS}")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +14,7 @@ from tests.support.host.running_system import FILES, install_script, start_as, s
 from tests.support.host.simulated_hosts import Host, simulated_hosts
 from tests.support.requirements import require_programs
 from tests.support.services import pooled_writer
+from tests.support.tls.server_certificates import write_certificate
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.servers, pytest.mark.timeout(900)]
 
@@ -66,3 +68,23 @@ def test_only_a_pool_that_keeps_read_only_connections_fails(host: Host, database
     else:
         assert effect["statements"] == pooled_writer.POOL_SIZE
     assert (host.folder / "statuses").read_text().count("503") >= effect["statements"]
+
+
+def test_a_client_that_requires_tls_is_spared_the_errors_and_gets_its_failover(host: Host) -> None:
+    certificate, key = write_certificate(host.folder)
+    host.run(f"install -o postgres -m 600 {certificate} {key} {FILES}")
+    files = (f"--ssl_cert_file={FILES}/{Path(certificate).name}", f"--ssl_key_file={FILES}/{Path(key).name}")
+    start_postgres(host, "--ssl=on", *files)
+    start_as(host, "orders", f"env HOME={FILES} PGSSLMODE=require orders postgres discards 8000")
+    wait_for(host, f"{ORDER} | grep 200")
+    wait_for(host, "raftchaos status --wait")
+    host.run(f"while sleep 0.3; do {ORDER}; done > statuses &")
+
+    host.run("raftchaos init --service orders --allow closeDatabaseConnections --allow disableTls")
+    experiments = "chaos/experiments/*-errors.yaml chaos/experiments/*-failover.yaml"
+    result = host.attempt(f"COLUMNS=500 raftchaos run {experiments}", timeout=700)
+
+    assert result.exit_code == 0, result.output
+    assert re.search("postgres +does not apply +degraded and recovered", result.output), result.output
+    # Each redirect costs the pool and a second of logins, and the failover costs the pool once more.
+    assert (host.folder / "statuses").read_text().count("503") < 30

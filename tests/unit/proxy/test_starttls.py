@@ -37,7 +37,7 @@ class Client:
         self.events = list[tuple[str, str]]()
         self.server = b""
         self._rng = random.Random(seed)
-        self._session = StartTlsSession(context, lambda *event: self.events.append(event))
+        self.session = StartTlsSession(context, lambda *event: self.events.append(event))
         client_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         client_context.check_hostname = False
         client_context.verify_mode = ssl.CERT_NONE
@@ -50,11 +50,11 @@ class Client:
         return [data[offset : offset + size] for offset in range(0, len(data), size)]
 
     def send(self, data: bytes) -> bytes:
-        self.server += b"".join(map(self._session.from_client, self._split(data)))
-        return self._session.take_client_output()
+        self.server += b"".join(map(self.session.from_client, self._split(data)))
+        return self.session.take_client_output()
 
     def receive(self, data: bytes) -> bytes:
-        return b"".join(map(self._session.from_server, self._split(data)))
+        return b"".join(map(self.session.from_server, self._split(data)))
 
     def handshake(self, prefix: bytes = b"") -> None:
         for _ in range(2):
@@ -104,6 +104,31 @@ def test_tls_is_refused_without_a_certificate(seed: int) -> None:
     )
     assert mysql.receive(greeting(8)) == greeting(0)
     assert postgresql.events + mysql.events == [("postgresql", "tls_refused"), ("mysql", "tls_refused")]
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(
+    ("replies", "has_client_left", "has_needed_tls"),
+    [
+        pytest.param(None, True, True, id="the client hangs up"),
+        pytest.param(None, False, False, id="the server is down"),
+        pytest.param(b"", True, False, id="the client tires of waiting"),
+        pytest.param(mysql_packet(2, b"\1\4"), True, True, id="the client keeps its password"),
+        pytest.param(mysql_packet(2, b"\1\3") + mysql_packet(3, bytes(7)), True, False, id="logged in"),
+        pytest.param(mysql_packet(2, b"\xff" + (3159).to_bytes(2, "little")), False, True, id="the server insists"),
+        pytest.param(mysql_packet(2, b"\xff" + (1040).to_bytes(2, "little")), True, False, id="too many connections"),
+    ],
+)
+def test_only_a_login_that_lacked_tls_counts(
+    seed: int, replies: bytes | None, has_client_left: bool, has_needed_tls: bool
+) -> None:
+    mysql = Client(None, seed)
+    mysql.receive(greeting(8))
+    if replies is not None:
+        mysql.send(mysql_packet(1, b"\1\0user"))
+        mysql.receive(replies)
+    assert mysql.session.plain_login is not None
+    assert mysql.session.plain_login.has_needed_tls(has_client_left=has_client_left) is has_needed_tls
 
 
 @pytest.mark.parametrize("seed", range(30))

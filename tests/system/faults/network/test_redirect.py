@@ -17,6 +17,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
+from functools import partial
 from http.server import BaseHTTPRequestHandler
 from ipaddress import ip_network
 from pathlib import Path
@@ -38,11 +39,13 @@ from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import TwoHosts
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.requirements import require_programs
 from tests.support.services import real_servers
+from tests.support.tls.server_certificates import write_certificate
 
 pytestmark = pytest.mark.root
 
@@ -581,6 +584,67 @@ async def test_mysql_keeps_a_transaction_that_a_select_has_begun(node: Node, tmp
     with pytest.raises(pymysql.OperationalError):
         idle.ping(reconnect=False)
     reader.commit()
+
+
+def connect_to_postgres(node: Node, port: int, tls_mode: str) -> psycopg.Connection:
+    return node.open(
+        lambda: psycopg.connect(host="127.0.0.1", port=port, user="shop", dbname="postgres", sslmode=tls_mode)
+    )
+
+
+async def refuse_tls(node: Node, port: int, fault_type: str) -> FaultDriver:
+    redirect = node.fault("redirect", f"127.0.0.1:{port}", faults=[fault_type], allow=[Consent.DISABLE_TLS.value])
+    await redirect.inject()
+    return redirect
+
+
+def succeeds(connect: Callable[[], object]) -> bool:
+    try:
+        connect()
+    except psycopg.OperationalError, pymysql.OperationalError:
+        return False
+    return True
+
+
+@pytest.mark.parametrize(
+    ("tls_mode", "logins"), [("require", ""), ("prefer", "hostnossl all all all reject")], ids=["client", "server"]
+)
+async def test_a_redirect_lets_go_if_postgresql_needs_tls(
+    node: Node, tmp_path: Path, tls_mode: str, logins: str
+) -> None:
+    port = node.open(lambda: real_servers.postgres(tls=write_certificate(tmp_path), logins=logins))
+    await refuse_tls(node, port, "postgresql_error")
+    connect = partial(connect_to_postgres, node, port, tls_mode)
+    assert not succeeds(connect)
+    await until(lambda: succeeds(connect))
+
+    connection = connect()
+    errors = node.fault("postgresql_error", f"127.0.0.1:{port}", error="query_canceled", match={"query": "*"})
+    await errors.inject()
+    assert connection.pgconn.ssl_in_use
+    assert connection.execute("SELECT 1").fetchone() == connect().execute("SELECT 1").fetchone() == (1,)
+    assert Coverage.from_effect(await errors.revert()).could_not_be_affected == (Miss(MissCause.TLS, 1),)
+
+
+async def test_a_redirect_lets_go_if_mariadb_needs_tls(node: Node, tmp_path: Path) -> None:
+    certificate, key = write_certificate(tmp_path)
+    options = (f"--ssl-cert={certificate}", f"--ssl-key={key}", "--require-secure-transport")
+    port = node.open(lambda: real_servers.mariadb(tmp_path, *options))
+    await refuse_tls(node, port, "mysql_error")
+    connect = partial(node.open, lambda: pymysql.connect(host="127.0.0.1", port=port, user="root"))
+    assert not succeeds(connect)
+    await until(lambda: succeeds(connect))
+
+
+async def test_a_redirect_keeps_clients_that_only_prefer_tls(node: Node, tmp_path: Path) -> None:
+    port = node.open(lambda: real_servers.postgres(tls=write_certificate(tmp_path)))
+    await refuse_tls(node, port, "postgresql_error")
+    connect_to_postgres(node, port, "prefer").close()
+    # Some drivers fall back on a new connection.
+    assert not succeeds(partial(connect_to_postgres, node, port, "require"))
+    connect_to_postgres(node, port, "disable")
+    await asyncio.sleep(2)
+    assert not connect_to_postgres(node, port, "prefer").pgconn.ssl_in_use
 
 
 @pytest.mark.parametrize(
