@@ -44,7 +44,7 @@ class ProcessRestartParameters(ProcessSelection):
         Command | None,
         "File name of an executable in the peer's --plugins folder, followed by its arguments. The command runs "
         "without a shell. You must also give `dependency`, or select the processes that the command restarts, so that "
-        "raftchaos can count them.",
+        "raftchaos can count them. A peer in a container refuses it.",
     ] = None
     dependency: Annotated[
         DependencyName | None,

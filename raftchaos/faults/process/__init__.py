@@ -9,6 +9,7 @@ together with its start time, and signals are sent through a pidfd.
 - `containers`, `pods` and `systemd` find the processes of a container, a Kubernetes pod and a systemd unit.
 - `replacement` detects whether killed processes have been replaced by new ones.
 - `dependency_restart` and `container_restart` restart a dependency, and watch for its return.
+- `own_container` tells whether a command that the peer starts would be killed with it.
 - `scan_cache` lets concurrent threads share one scan of /proc.
 - `undo` contains the function that reverts `process_pause`.
 """

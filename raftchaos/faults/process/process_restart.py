@@ -27,7 +27,7 @@ from raftchaos.common.system import syscalls
 from raftchaos.faults.base import CatalogFault, Host, NodeContext
 from raftchaos.faults.catalog.process_restart import FAULT, ProcessRestartParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.process import containers, dependency_restart, selector, systemd
+from raftchaos.faults.process import containers, dependency_restart, own_container, selector, systemd
 from raftchaos.faults.process.dependency_restart import ConnectionWatch, ProcessWatch, RestartWatch
 from raftchaos.faults.process.procfs import ProcessStatus
 from raftchaos.faults.process.replacement import ProcessSnapshot
@@ -37,8 +37,7 @@ from raftchaos.faults.selection.model import Selection
 from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.proxy.results.effects import EXIT_CODE_COUNTER
 
-_COMMAND_TIMEOUT_SECONDS: Final = 60.0
-_DEPENDENCY_COMMAND_TIMEOUT_SECONDS: Final = 3600.0
+_COMMAND_TIMEOUT_SECONDS: Final = 3600.0
 """A database may take minutes to stop, and a command that is killed meanwhile would never start it again."""
 _STOP_WAIT_SECONDS: Final = 30.0
 """How long a dependency may take to stop after a command that has only asked for the restart."""
@@ -170,7 +169,14 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
         return systemd.unit_processes(parameters.unit, self._host.own_pids())
 
     def _program(self, parameters: ProcessRestartParameters) -> Path:
+        """Return the operator's command. Raises `Refused` if it could be killed between the stop and the start."""
         assert parameters.command is not None
+        if own_container.is_main_process_of_container():
+            raise Refused(
+                f"the command {parameters.command[0]} would be killed with the peer's container, and could leave "
+                "stopped what it restarts",
+                hint="run the command from a peer that is installed on a host",
+            )
         return plugin_executable(self._host.plugins, parameters.command[0])
 
     def _plugin_command(self, parameters: ProcessRestartParameters) -> list[str]:
@@ -192,28 +198,26 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
             watch = await asyncio.to_thread(dependency.start_watch)
             restart = _DependencyRestart(watch, command_seen_at=time.monotonic())
             command = dependency.command
-            timeout = _DEPENDENCY_COMMAND_TIMEOUT_SECONDS
         else:
             select = partial(self._select, parameters)
             restart = _Restart(await asyncio.to_thread(lambda: ProcessSnapshot.capture(select())), select)
             unit = parameters.unit
             command = self._plugin_command(parameters) if unit is None else systemd.restart_command([unit])
-            timeout = _COMMAND_TIMEOUT_SECONDS
         self._restarts[key, target] = restart
         # Only the program that restarts containers needs the variables of Python.
         environment = spawn.minimal_environment() if parameters.command else spawn.sandbox_environment()
-        restart.command = self._start_command(command, environment, timeout)
+        restart.command = self._start_command(command, environment)
         if isinstance(restart, _DependencyRestart):
             return  # Even a command that fails may have stopped it, so the run has to watch it.
         exit_code = await self._wait_until(restart, lambda exit_code: exit_code == 0 or restart.count_exited() > 0)
         if exit_code:
             raise InjectionFailed(f"the restart ended with exit code {exit_code}", hint="try the command by hand")
 
-    def _start_command(self, command: list[str], environment: dict[str, str], timeout: float) -> spawn.Process:
+    def _start_command(self, command: list[str], environment: dict[str, str]) -> spawn.Process:
         """Start the command in its own session, so that the restart completes even if raftchaos is killed."""
         try:
             return spawn.start(
-                ["timeout", "--kill-after=5", f"{timeout:g}", *command],
+                ["timeout", "--kill-after=5", f"{_COMMAND_TIMEOUT_SECONDS:g}", *command],
                 environment,
                 stdout=DEVNULL,
                 stderr=DEVNULL,

@@ -78,6 +78,28 @@ async def test_a_command_that_does_nothing_has_touched_nothing(stage: TargetProc
                 await fault.inject()
 
 
+_RESOLVE_RESTART = """
+import pathlib, sys
+from raftchaos.common.errors import Refused
+from tests.support.host.fault_driver import FaultDriver
+folder = pathlib.Path(sys.argv[1])
+parameters = {"command": ["restart"], "dependency": "127.0.0.1:9"}
+try:
+    FaultDriver("process_restart", parameters, folder, plugins=folder).resolve()
+except Refused as error:
+    print(error)
+"""
+
+
+@pytest.mark.root
+def test_the_main_process_of_a_container_refuses_a_command(tmp_path: Path) -> None:
+    write_command(tmp_path, "restart", "")
+    command = [sys.executable, "-c", _RESOLVE_RESTART, str(tmp_path)]
+    as_pid_1 = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    assert "killed with the peer's container" in subprocess.check_output([*as_pid_1, *command], text=True)
+    assert not subprocess.check_output(command, text=True)
+
+
 def test_only_commands_that_the_operator_allows_run(stage: TargetProcesses, tmp_path: Path) -> None:
     stage.start()
     parameters = {"command": ["true"], "commandLine": stage.pattern}
