@@ -248,10 +248,13 @@ class Fault(Protocol):
         """Return whether reverting an active injection closes connections, so that `drain` should come first."""
         ...
 
-    async def drain(self, key: str, target: str) -> None:
-        """Stop affecting traffic, and close connections as they become idle, for a few seconds at most.
+    async def drain(self, key: str, target: str) -> bool | None:
+        """Stop affecting traffic, and prepare the clients for the revert, for a few seconds at most.
 
-        Only `revert` follows. It may do so at any time, after this method was cancelled.
+        Only another call or `revert` follows. `revert` may do so at any time, after this method was cancelled.
+
+        Returns:
+            True if the clients need more time. The method is then called again, unless a user waits for the revert.
 
         Raises:
             RaftchaosError: If the connections could not be drained.
@@ -389,8 +392,9 @@ class CatalogFault[P: Parameters]:
         """Return False: by default, a revert closes no connections."""
         return False
 
-    async def drain(self, key: str, target: str) -> None:
+    async def drain(self, key: str, target: str) -> bool | None:
         """Do nothing: by default, a fault has no connections."""
+        return None
 
     async def forget(self, key: str, target: str) -> None:
         """Do nothing: by default, a fault keeps no state."""

@@ -16,9 +16,10 @@ from raftchaos.faults.spec.network_parameters import MAX_DNS_NAME_LENGTH, Namesp
 class AddressChangeParameters(NamespaceParameters, kw_only=True):
     """Gives one service a new address for a dependency in its DNS responses, and drops its packets to the old one.
 
-    The new address, from 198.18.0.0/15 or 2001:2::/48, leads to the same server. Other programs are not affected. The
-    revert closes the connections to it, so a service has to look up the name once more. Only plain DNS over UDP is
-    changed: a name from /etc/hosts, nscd or nss-resolve is refused.
+    The new address, from 198.18.0.0/15 or 2001:2::/48, leads to the same server. Other programs are not affected. At
+    the end, the name moves back: the connections to the new address are closed, and it stays silent until the service
+    has looked up the name again, for up to 130 s. Only plain DNS over UDP is changed: a name from /etc/hosts, nscd or
+    nss-resolve is refused.
     """
 
     allows_default_pods = False

@@ -6,14 +6,17 @@ dropped packets and of changed DNS records. Its parameters are defined in `raftc
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import socket
+import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from ipaddress import IPv4Address
 from typing import Final
 
+from raftchaos.common import limits
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused
 from raftchaos.common.network.moved_addresses import Address, moved_address
 from raftchaos.common.system.threads import run_blocking
@@ -21,8 +24,8 @@ from raftchaos.common.text import join_names
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.catalog.address_change import FAULT, AddressChangeParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.network import address_rules, netns, service_dns, temporary_routes
-from raftchaos.faults.network.address_rules import Moves
+from raftchaos.faults.network import address_rules, netns, nftables, service_dns, temporary_routes, undo
+from raftchaos.faults.network.address_rules import RETURNED_COUNTER, STALE_COUNTER, Moves
 from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault
 from raftchaos.faults.network.ruleset import PacketAction, PacketMatch, RuleSpec, drop_action
 from raftchaos.faults.network.service_dns import Answer
@@ -31,6 +34,7 @@ from raftchaos.faults.process import pods
 from raftchaos.faults.process.procfs import oldest_pid
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.selection import rules as selection_rules
 from raftchaos.faults.selection.model import Selection, Traffic
 
 _MAX_ADDRESSES: Final = 8
@@ -39,6 +43,9 @@ _TRIAL_TIMEOUT_SECONDS: Final = 0.5
 _DOCKER_DNS: Final = IPv4Address("127.0.0.11")
 _DOCKER_TTL_SECONDS: Final = 600
 """The TTL that Docker gives every container's name. It is no promise: a new container has a new address at once."""
+_MIN_RETURN_SECONDS: Final = 10.0
+_MAX_RETURN_SECONDS: Final = 130.0
+"""The bounds of the time that clients get to leave a new address. The upper one is what they get to notice a move."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +64,9 @@ class _Move:
     plan: _Plan
     namespace_inode: int
     routes: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
+    began_at: float = field(default_factory=time.monotonic)
+    return_ends_at: float | None = None
+    """The latest end of the return in seconds of `time.monotonic`, or None if it has not begun."""
 
 
 class AddressChange(NftFault[AddressChangeParameters]):
@@ -135,9 +145,10 @@ class AddressChange(NftFault[AddressChangeParameters]):
     def extra_rules(self, rule_spec: RuleSpec) -> str:
         """Return the rules that change the DNS responses, and translate the new addresses."""
         assert rule_spec.packet_match.traffic is not None
-        owner = rule_spec.packet_match.traffic.client.owner
+        traffic = rule_spec.packet_match.traffic
+        moves = self._moves[rule_spec.name].plan.moves
         return address_rules.render_moves(
-            rule_spec.table, rule_spec.name, owner, self._moves[rule_spec.name].plan.moves
+            rule_spec.table, rule_spec.name, traffic.client.owner, moves, traffic.destinations or ()
         )
 
     async def inject(
@@ -153,6 +164,43 @@ class AddressChange(NftFault[AddressChangeParameters]):
                 f"{parameters.dependency} could not be reached at its new address {endpoints[0].address}",
                 hint="a firewall, a service mesh or a load balancer in the service's network namespace may prevent it",
             )
+
+    def needs_draining(self, key: str, target: str) -> bool:
+        """Return True, because a new address leads nowhere after the revert."""
+        return True
+
+    async def drain(self, key: str, target: str) -> bool:
+        """Move the name back, and keep the new addresses silent. Return whether a client may still have one.
+
+        Some clients look a name up again only after a timeout, and a host without a default route would refuse their
+        calls at once. They get as long to move back as they had to move.
+        """
+        injection = self._injections[key, target]
+        move = self._moves[injection.name]
+        if not injection.is_installed:  # A pulse is dormant.
+            return False
+        round_ends_at = time.monotonic() + limits.REDIRECT_DRAIN_SECONDS
+        if move.return_ends_at is None:
+            moved_seconds = time.monotonic() - move.began_at
+            move.return_ends_at = time.monotonic() + min(max(moved_seconds, _MIN_RETURN_SECONDS), _MAX_RETURN_SECONDS)
+            await self._begin_return(injection, move)
+        await asyncio.sleep(round_ends_at - time.monotonic())
+        read = partial(nftables.read_counters, self._table, injection.name, (STALE_COUNTER, RETURNED_COUNTER))
+        counted = {name for name, (packets, _) in (await self.call_in_namespace(injection, read)).items() if packets}
+        # If one worker has kept the address, then so may the others, which have not called yet.
+        has_returned = counted == {RETURNED_COUNTER}
+        return not has_returned and time.monotonic() < move.return_ends_at
+
+    async def _begin_return(self, injection: NetworkInjection, move: _Move) -> None:
+        """End the partition and the changes to DNS, and make the clients of the new addresses connect again."""
+        assert injection.follower is not None  # The parameters name a service.
+        await injection.follower.stop()  # It would put the old addresses back into the partition.
+        nothing = replace(injection.follower.traffic, destinations=frozenset())
+        script = selection_rules.render_sets(self._table, injection.name, nothing)
+        script += address_rules.render_return(self._table, injection.name)
+        await self._translate_errors(run_blocking(nftables.refill_sets, injection.location.namespace, script))
+        new_addresses = set(map(str, move.plan.moves.values()))
+        await self.call_in_namespace(injection, partial(undo.close_connections_to, new_addresses))
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Close the connections to the new addresses, and delete the rules and routes."""

@@ -2,18 +2,23 @@
 
 The kernel itself changes the DNS responses, so no process is in their path, and the change ends with the lease. A rule
 cannot parse a message. There is therefore one for each position at which a record can begin.
+
+The *return* precedes the revert. The name then leads to the old address again, and the new one is silent. Its rules are
+there from the start and wait for a set to be filled, because that cannot bring back rules that the reaper has deleted.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
+from raftchaos.common.network import nat
 from raftchaos.common.network.moved_addresses import MOVED_NETWORKS, Address
 from raftchaos.faults.network import dns_messages
 from raftchaos.faults.network.dns_messages import DNS_PORT
 from raftchaos.faults.network.rule_names import KEYWORD_BY_IP_VERSION, NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.ruleset import EARLY_PRIORITY, INCOMING, LATE_PRIORITY
+from raftchaos.faults.network.sock_diag import Endpoint
 from raftchaos.faults.selection import rules as selection_rules
 from raftchaos.faults.selection.model import SocketOwner
 
@@ -42,15 +47,23 @@ _NAT_PRIORITY: Final = -120
 A current `nft list` prints a priority from -110 to -90 relative to `dstnat`, which nft 1.0.6 refuses in this hook.
 """
 _ASKING_PORTS: Final = "typeof udp sport; flags dynamic,timeout; timeout 30s; size 65536"
+_RETURNING_SET: Final = "returning"
+_RETURNING_SET_DEFINITION: Final = "typeof meta nfproto"
+STALE_COUNTER: Final = "stale"
+"""The counter of the attempts to connect to a new address during the return."""
+RETURNED_COUNTER: Final = "returned"
+"""The counter of the packets that the service has sent to the dependency's real addresses during the return."""
 
 
-def render_moves(table: str, name: str, owner: SocketOwner | None, moves: Moves) -> str:
+def render_moves(table: str, name: str, owner: SocketOwner | None, moves: Moves, servers: Iterable[Endpoint]) -> str:
     """Return the script that changes an owner's DNS responses, and leads the new addresses to the old ones.
 
     It must follow the script of `ruleset.render_rules` for the injection `name`, whose lease and counter it uses.
+    `servers` are the dependency's ports at its old addresses.
     """
     builder = NftScriptBuilder(table, name)
     guard = builder.lease_guard()
+    returning = builder.add_set(_RETURNING_SET, _RETURNING_SET_DEFINITION, ())
 
     # The kernel knows the owner only of outgoing packets, so a response is recognized by the port of its query.
     ports = builder.add_set("asking_ports", _ASKING_PORTS, ())
@@ -65,14 +78,43 @@ def render_moves(table: str, name: str, owner: SocketOwner | None, moves: Moves)
     is_response = f"udp sport {DNS_PORT} udp dport {ports}"
     # A new TTL changes the checksum, which only IPv4 can do without.
     rewriting = [f"{is_response} jump {addresses_chain}", f"{is_response} meta nfproto ipv4 jump {ttl_chain}"]
-    builder.add_chain("responses", [guard, *rewriting], base_chain_spec("filter", "input", LATE_PRIORITY))
+    unless_returning = f"meta nfproto {returning} accept"
+    response_hook = base_chain_spec("filter", "input", LATE_PRIORITY)
+    builder.add_chain("responses", [guard, unless_returning, *rewriting], response_hook)
 
     translations = []
     for old, new in moves.items():
         keyword = KEYWORD_BY_IP_VERSION[old.version]
         translations.append(f"{keyword} daddr {new} dnat {keyword} to {old}")
     builder.add_chain("translate", [guard, *translations], base_chain_spec("nat", "output", _NAT_PRIORITY))
+    _add_return_chain(builder, own_senders, moves, servers)
     return builder.render()
+
+
+def render_return(table: str, name: str) -> str:
+    """Return the script with which `nftables.refill_sets` begins the return of the injection `name`."""
+    builder = NftScriptBuilder(table, name)
+    builder.add_set(_RETURNING_SET, _RETURNING_SET_DEFINITION, ("ipv4", "ipv6"))
+    return builder.render()
+
+
+def _add_return_chain(
+    builder: NftScriptBuilder, own_senders: Sequence[str], moves: Moves, servers: Iterable[Endpoint]
+) -> None:
+    """Silence the new addresses during the return, and count the calls to them and to the old ones."""
+    builder.add_counter(STALE_COUNTER)
+    builder.add_counter(RETURNED_COUNTER)
+    rules = [builder.lease_guard(), nat.accept_unless_in("nfproto", builder.qualified_name(_RETURNING_SET)).text]
+    # Only a SYN is dropped, which `connect` does not report. The resets of the open connections must reach the server.
+    drop = f"counter name {builder.qualified_name(STALE_COUNTER)} drop"
+    rules += [
+        f"{KEYWORD_BY_IP_VERSION[new.version]} daddr {new} tcp flags & syn == syn {drop}" for new in moves.values()
+    ]
+    count = f"counter name {builder.qualified_name(RETURNED_COUNTER)}"
+    for version, server_set in selection_rules.endpoint_sets(builder, "servers", list(servers)).items():
+        is_called = f"{selection_rules.destination_endpoint(version)} {server_set}"
+        rules += [f"{is_called} {is_own} {count}" for is_own in own_senders]
+    builder.add_chain("way_back", rules, base_chain_spec("filter", "output", EARLY_PRIORITY))
 
 
 def _address_rules(moves: Moves, counter: str) -> Iterator[str]:

@@ -44,10 +44,11 @@ def _close_moved_connections(steps: Sequence[dict[str, Any]]) -> None:
     for step in steps:
         if addresses := set(step.get("closed_addresses", ())):
             with contextlib.suppress(CommandError, NamespaceGoneError):
-                netns.call_in(namespace_of_step(step), partial(_close_connections_to, addresses))
+                netns.call_in(namespace_of_step(step), partial(close_connections_to, addresses))
 
 
-def _close_connections_to(addresses: set[str]) -> None:
+def close_connections_to(addresses: set[str]) -> None:
+    """Reset the connections to some IP addresses, in the network namespace of the calling thread."""
     sock_diag.close(
         connection for connection in sock_diag.list_established() if str(connection.remote.address) in addresses
     )

@@ -146,6 +146,7 @@ class FaultExecutor:
         self._run_tasks: dict[str, list[asyncio.Task[None]]] = {}
         self._early_ends: dict[str, str] = {}
         self._undrained_runs: set[str] = set()
+        self._urgent_drains: set[str] = set()
         self._drain_tasks: dict[str, asyncio.Task[None]] = {}
         self._task_group: asyncio.TaskGroup | None = None
         self._lease_renewed = asyncio.Event()
@@ -481,8 +482,10 @@ class FaultExecutor:
 
     # ---- reverting
 
-    def drain(self, run: str) -> None:
+    def drain(self, run: str, *, is_urgent: bool) -> None:
         """Begin to drain a run, unless that has begun already. See `RunExecutor.drain`."""
+        if is_urgent and run in self._undrained_runs:
+            self._urgent_drains.add(run)
         if run in self._undrained_runs and run not in self._drain_tasks:
             assert self._task_group is not None, "`run` must be running before a run is started"
             self._drain_tasks[run] = self._task_group.create_task(self._drain(run))
@@ -490,7 +493,7 @@ class FaultExecutor:
     async def _drain(self, run: str) -> None:
         self._monitor.end(run)
         await self._cancel_run_tasks(run)
-        if problem := await drain_all(self._injections[run]):
+        if problem := await drain_all(self._injections[run], lambda: run in self._urgent_drains):
             log.warning("could not drain run=%s, which is therefore reverted now: %s", run, problem)
         self._undrained_runs.discard(run)
         self.on_run_state_changed()
@@ -502,6 +505,7 @@ class FaultExecutor:
             return self._revert_result_from_journal(run)
         self._monitor.end(run)
         self._undrained_runs.discard(run)
+        self._urgent_drains.discard(run)
         if drain_task := self._drain_tasks.pop(run, None):
             await _cancel([drain_task])
         await self._cancel_run_tasks(run)

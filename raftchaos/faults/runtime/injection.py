@@ -62,6 +62,8 @@ class Injection:
     """Whether the fault may be active. For a one-shot fault, this is true until `revert` collects its counters."""
     confirmed_active: bool = False
     """Whether the injection has succeeded and no revert has begun."""
+    needs_longer_drain: bool = False
+    """Whether the last call of `drain` has found clients that need more time."""
     has_lost_target: bool = False
     """Whether the target has disappeared."""
     past_effect: dict[str, int] = field(default_factory=lambda: {"affected": 0})
@@ -95,9 +97,12 @@ class Injection:
         return self.fault.needs_draining(self.key, self.target)
 
     async def drain(self) -> None:
-        """Stop affecting the target, and close its idle connections for a short time. Raises `RaftchaosError`."""
+        """Stop affecting the target, and prepare its clients for the revert for a short time.
+
+        Raises `RaftchaosError`.
+        """
         with wrap_unexpected_errors(RevertFailed, self.fault.type):
-            await self.fault.drain(self.key, self.target)
+            self.needs_longer_drain = bool(await self.fault.drain(self.key, self.target))
 
     async def revert(self) -> None:
         """Revert the fault if it may be active. Raises `RaftchaosError` if it remains active."""
@@ -250,11 +255,21 @@ async def revert_all(injections: Sequence[Injection]) -> str | None:
         return f"the faults were not reverted within {limits.REVERT_BUDGET:g} s"
 
 
-async def drain_all(injections: Sequence[Injection]) -> str | None:
+async def drain_all(injections: Sequence[Injection], is_urgent: Callable[[], bool]) -> str | None:
     """Drain the injections that need it, and revert the others, which must not last longer on their account.
+
+    Those whose clients need more time are drained again and again, until `is_urgent` returns True.
 
     Returns a description of the failure, or None. In either case, `revert_all` has to follow.
     """
+    while True:
+        problem = await _drain_once(injections)
+        injections = [injection for injection in injections if injection.needs_longer_drain]
+        if problem or not injections or is_urgent():
+            return problem
+
+
+async def _drain_once(injections: Sequence[Injection]) -> str | None:
     endings = [injection.drain() if injection.needs_draining else injection.revert() for injection in injections]
     timeout = limits.REDIRECT_DRAIN_SECONDS + limits.REVERT_BUDGET
     try:

@@ -99,10 +99,11 @@ class RunExecutor(Protocol):
         """Return the active runs whose revert would close connections, and for which `drain` has not finished."""
         ...
 
-    def drain(self, run: str) -> None:
+    def drain(self, run: str, *, is_urgent: bool) -> None:
         """Begin to end a run's faults, and to close its connections as they become idle. The call is idempotent.
 
-        After a few seconds at most, the run leaves `undrained_runs`. `revert` has to follow, and may do so at any time.
+        The run leaves `undrained_runs` when its clients are ready, or a few seconds after a call with `is_urgent`.
+        `revert` has to follow, and may do so at any time.
         """
         ...
 

@@ -83,7 +83,7 @@ def address_change() -> Sample:
     """Return the rules that move an address of each IP version."""
     moves = {server.address: MOVED_NETWORKS[server.address.version][1] for server in _SERVERS}
     partition = _render_faults((PacketMatch(), ruleset.drop_action(100)))
-    return Sample(partition.script + address_rules.render_moves(TABLE, _injection_name(0), None, moves))
+    return Sample(partition.script + address_rules.render_moves(TABLE, _injection_name(0), None, moves, _SERVERS))
 
 
 def redirect() -> Sample:

@@ -274,8 +274,8 @@ class Agent:
         match action:
             case reconcile.Revert(run, status, reason):
                 self._revert(self._runs[run], status, reason)
-            case reconcile.Drain(run):
-                self._executor.drain(str(run))
+            case reconcile.Drain(run, is_urgent):
+                self._executor.drain(str(run), is_urgent=is_urgent)
             case reconcile.Start(run):
                 self._start(run)
             case reconcile.Forget(run):

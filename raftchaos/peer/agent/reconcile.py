@@ -68,6 +68,8 @@ class Drain:
     """Switch off a run's faults, and let its connections become idle, since reverting it will close them."""
 
     run: RunId
+    is_urgent: bool
+    """Whether a user has ended the run, and waits for the confirmation of its revert."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,7 +259,9 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
 
 def _after_draining(view: View, revert: Revert) -> Drain | Revert:
     """Return the next action of a regular end. A run stays active while it drains, so a halt can still end it."""
-    return Drain(revert.run) if str(revert.run) in view.undrained_runs else revert
+    if str(revert.run) not in view.undrained_runs:
+        return revert
+    return Drain(revert.run, is_urgent=revert.reason in (run_reasons.CANCELLED, run_reasons.PAUSED))
 
 
 def _has_lost_redirect(state: ClusterState, run: Run) -> bool:

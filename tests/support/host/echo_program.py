@@ -2,12 +2,14 @@
 
 `serve HOST PORT` echoes. `call HOST PORT` prints the start time and the duration of each exchange, or `inf` if it
 failed. It keeps its connection open until an exchange fails. `idle HOST PORT` makes one exchange, and then only waits
-for the end of its connection, which it prints as a failure.
+for the end of its connection, which it prints as a failure. `pin HOST PORT` is like `call`, but looks the name up
+again only after a timeout.
 """
 
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
 import sys
 import threading
@@ -42,6 +44,21 @@ def _call(host: str, port: int) -> None:
         time.sleep(_PAUSE_SECONDS)
 
 
+def _pin(host: str, port: int) -> None:
+    address = socket.gethostbyname(host)
+    while True:
+        started_at = time.time()
+        try:
+            with socket.create_connection((address, port), _TIMEOUT_SECONDS) as connection:
+                connection.sendall(b"x")
+                print(started_at, time.time() - started_at if connection.recv(1) else "inf", flush=True)
+        except OSError as error:
+            print(started_at, "inf", flush=True)
+            if isinstance(error, TimeoutError):
+                address = socket.gethostbyname(host)
+        time.sleep(float(os.environ.get("PAUSE_SECONDS", _PAUSE_SECONDS)))
+
+
 def _idle(host: str, port: int) -> None:
     with contextlib.suppress(OSError), socket.create_connection((host, port)) as connection:
         connection.send(b"x")
@@ -52,4 +69,4 @@ def _idle(host: str, port: int) -> None:
 
 
 if __name__ == "__main__":
-    {"serve": _serve, "call": _call, "idle": _idle}[sys.argv[1]](sys.argv[2], int(sys.argv[3]))
+    {"serve": _serve, "call": _call, "pin": _pin, "idle": _idle}[sys.argv[1]](sys.argv[2], int(sys.argv[3]))

@@ -7,6 +7,7 @@ import json
 import math
 import re
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -154,6 +155,30 @@ def test_only_the_service_moves_and_it_comes_back(a: Host, b: Host, server: str,
     assert not has_moved(b)
     shop.wait_until_calls(succeeds)
     stale_shop.wait_until_calls(succeeds)
+
+
+@pytest.mark.parametrize(("pause_seconds", "is_cancelled"), [(0.1, True), (7, False)])
+def test_a_client_that_looks_up_only_after_a_timeout_comes_back(
+    a: Host, b: Host, pause_seconds: float, is_cancelled: bool
+) -> None:
+    """Without a default route, a call to the new address fails at once after the revert."""
+    serve_names(a, b)
+    shop = Program(b, "shop", "pin store 7001", uid=2001, launcher=f"env PAUSE_SECONDS={pause_seconds}")
+    Program(b, "shop", f"idle {A} 7001", uid=2001)  # Discovery could miss the rare calls.
+    wait_until(shop.durations, TIMEOUT, "the shop calls")
+    started_at = time.time()
+
+    def has_followed() -> bool:
+        durations = shop.durations(started_at)
+        return any(map(fails, durations)) and succeeds(durations[-1])
+
+    task = json.loads(b.run(f"{MOVE} --set name=store --duration 20 -o json"))["id"]
+    wait_until(has_followed, TIMEOUT, "the shop calls the new address")
+    b.run(f"raftchaos fault revert {task}" if is_cancelled else f"raftchaos task watch {task}")
+
+    assert not b.run("nft list ruleset")
+    ended_at = time.time()
+    wait_until(lambda: any(map(succeeds, shop.durations(ended_at))), 20, "the shop calls the real address")
 
 
 def test_a_new_address_ends_if_all_of_raftchaos_is_killed(a: Host, b: Host) -> None:
