@@ -7,25 +7,31 @@ A *client* is a source of requests that stands for the users of the service. The
 - the traffic that a *traffic probe* observes at a proxy, normally the proxy in front of the service.
 
 Other traffic through the proxies consists of the service's own calls, and is never counted as a client. Totals are kept
-for three *periods*: before the first fault, from then until the end of the last fault, and afterward.
+for three *periods*: before the first fault, while a fault is active, and after the last. The time between two faults,
+such as a pause, belongs to none.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
+from operator import itemgetter
 from typing import Final, NamedTuple, Self
 
 import msgspec
+from msgspec.structs import replace
 
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.network.address import is_loopback, is_wildcard, parse_address
 from raftchaos.common.records.record import MAX_INT64, Count, Record
+from raftchaos.experiments.evaluation.active_intervals import Interval
 from raftchaos.experiments.evaluation.baseline.statuses import StatusBaseline
 from raftchaos.experiments.evaluation.samples import ProbeSample
 from raftchaos.experiments.evaluation.traffic import TrafficProbe
+from raftchaos.experiments.evaluation.windows import active_intervals_of
 from raftchaos.experiments.results.report import (
     SERVER_ERROR_CLASS,
     TASK_PERIODS,
@@ -38,6 +44,7 @@ from raftchaos.experiments.results.report import (
 from raftchaos.experiments.results.request_names import http_target
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.tasks import Task
 from raftchaos.probes.catalog import prometheus, traffic
 from raftchaos.probes.results.probe_failure_text import describe_failure
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
@@ -130,26 +137,36 @@ class RecordedClient(Record, frozen=True, array_like=True):
     """The name of the node's proxy to which the client's requests were sent, or an empty string if there is none."""
 
 
-class FaultPeriod(NamedTuple):
-    """The time from the start of the first fault to the end of the last one."""
+class FaultTimes(NamedTuple):
+    """The times at which a task's faults were active, which divide all of its figures into periods."""
 
-    start_ms: int
-    end_ms: int
+    intervals: tuple[Interval, ...]
+    """Disjoint, and in ascending order."""
 
     @classmethod
-    def of(cls, runs: Iterable[Run]) -> Self:
-        """Return the period of these runs. It lies in the infinite future if no fault has begun."""
-        started_runs = [run for run in runs if run.active_ms]
-        return cls(
-            min((run.active_ms for run in started_runs), default=MAX_INT64),
-            max((run.faults_ended_ms or MAX_INT64 for run in started_runs), default=MAX_INT64),
+    def of(cls, task: Task, runs: Iterable[Run]) -> Self:
+        """Return the times of these runs. One that is still active counts until its planned end."""
+        ended_runs = (
+            replace(run, ended_ms=run.ended_ms or run.active_ms + int(1000 * run.duration_seconds))
+            for run in runs
+            if not run.id.is_redirect
         )
+        return cls(active_intervals_of(task, ended_runs))
 
-    def classify(self, begin_ms: int, end_ms: int) -> TaskPeriod:
-        """Return the period of an interval. An interval that overlaps the faults belongs to them."""
+    @property
+    def start_ms(self) -> int:
+        """The start of the first fault. It lies in the infinite future if none has begun."""
+        return self.intervals[0][0] if self.intervals else MAX_INT64
+
+    def classify(self, begin_ms: int, end_ms: int) -> TaskPeriod | None:
+        """Return the period of an interval, or None if it lies between two faults. Any overlap with a fault counts."""
         if end_ms < self.start_ms:
             return "before"
-        return "faults" if begin_ms < self.end_ms else "after"
+        next_fault = bisect_right(self.intervals, begin_ms, key=itemgetter(1))
+        if next_fault == len(self.intervals):
+            return "after"
+        next_start_ms, _ = self.intervals[next_fault]
+        return "faults" if next_start_ms <= end_ms else None
 
 
 class _Totals:
@@ -169,6 +186,10 @@ class _Totals:
         self.latencies.merge_packed(msgspec.msgpack.decode(second.latencies))
         if second.failures:
             self.failures = merge_failure_counts(self.failures, second.failures)
+
+
+_TotalsByPeriod = dict[TaskPeriod | None, _Totals]
+"""The key None stands for the time between two faults."""
 
 
 def observed_selector(probe: ResolvedProbe) -> TrafficSelector | None:
@@ -238,7 +259,7 @@ def _describe_selector(selector: TrafficSelector) -> str:
 
 def record_clients(
     experiment: ResolvedOrchestration,
-    faults: FaultPeriod,
+    faults: FaultTimes,
     samples: Mapping[str, Sequence[ProbeSample]],
     seconds: TrafficBySelector,
     listen_addresses: Mapping[str, str],
@@ -275,15 +296,15 @@ def record_clients(
                 failed_by_status_class=dict(+total.failed_by_status_class),
             )
             for period, total in totals.items()
-            if total.requests or total.stalled_seconds
+            if period is not None and (total.requests or total.stalled_seconds)
         )
         recorded_clients.append(RecordedClient(periods, via_proxy if via_proxy and periods else ""))
     return tuple(recorded_clients)
 
 
-def _total_checks(samples: Iterable[ProbeSample], faults: FaultPeriod) -> dict[TaskPeriod, _Totals]:
+def _total_checks(samples: Iterable[ProbeSample], faults: FaultTimes) -> _TotalsByPeriod:
     """Add up the checks of a probe. A check that began earlier belongs to the faults only if it failed under them."""
-    totals: dict[TaskPeriod, _Totals] = defaultdict(_Totals)
+    totals: _TotalsByPeriod = defaultdict(_Totals)
     for sample in samples:
         check = TrafficSecond.from_check(sample)
         end_ms = sample.at_ms + sample.duration_ms if check.failed else sample.at_ms
@@ -291,8 +312,8 @@ def _total_checks(samples: Iterable[ProbeSample], faults: FaultPeriod) -> dict[T
     return totals
 
 
-def _total_seconds(seconds: Iterable[TrafficSecond], faults: FaultPeriod) -> dict[TaskPeriod, _Totals]:
-    totals: dict[TaskPeriod, _Totals] = defaultdict(_Totals)
+def _total_seconds(seconds: Iterable[TrafficSecond], faults: FaultTimes) -> _TotalsByPeriod:
+    totals: _TotalsByPeriod = defaultdict(_Totals)
     for is_hung, group in groupby(seconds, key=lambda second: second.hung):
         consecutive_seconds = list(group)
         # With little traffic, a single slow request is enough to make a second look hung.
@@ -306,8 +327,8 @@ def _total_seconds(seconds: Iterable[TrafficSecond], faults: FaultPeriod) -> dic
 
 
 def _total_observed(
-    samples: Iterable[ProbeSample], seconds: Iterable[TrafficSecond], faults: FaultPeriod
-) -> dict[TaskPeriod, _Totals]:
+    samples: Iterable[ProbeSample], seconds: Iterable[TrafficSecond], faults: FaultTimes
+) -> _TotalsByPeriod:
     """Add up observed traffic. The counts come from the probe's samples, and follow the rules of the verdict."""
     totals = _total_seconds((second._replace(requests=0, failed=0) for second in seconds), faults)
     status_baseline = StatusBaseline()
@@ -344,11 +365,6 @@ def merge_clients(
     reported_clients = []
     for index, client in enumerate(_clients_of(experiment)):
         records = [node_clients[index] for node_clients in clients_by_node if index < len(node_clients)]
-        periods = {}
-        for period in TASK_PERIODS:
-            parts = [part for record in records for part in record.periods if part.period == period]
-            if parts:
-                periods[period] = _merge_period(parts)
         via_proxy = next((record.via_proxy for record in records if record.via_proxy), "")
         kind, request = _identify(client)
         reported_clients.append(
@@ -358,10 +374,35 @@ def merge_clients(
                 request=request,
                 via_proxy=via_proxy,
                 max_latency_ms=_time_limit_ms(client),
-                periods=periods,
+                periods=_merge_periods(records),
             )
         )
     return tuple(reported_clients)
+
+
+def timeline_totals(
+    experiment: ResolvedOrchestration, clients_by_node: Sequence[Sequence[RecordedClient]]
+) -> dict[TaskPeriod, PeriodTotals]:
+    """Return the totals of the clients that the charts show. It is empty if their traffic is that of no client."""
+    selector = _timeline_selector(experiment)
+    indexes: list[int] = []
+    for index, client in enumerate(_clients_of(experiment)):
+        if isinstance(client, ResolvedLoad) or client.type in _REQUEST_PROBE_TYPES:
+            is_shown = selector is None
+        else:
+            is_shown = selector is not None and observed_selector(client) == selector and not indexes
+        if is_shown:
+            indexes.append(index)
+    records = [clients[index] for clients in clients_by_node for index in indexes if index < len(clients)]
+    return _merge_periods(records)
+
+
+def _merge_periods(records: Sequence[RecordedClient]) -> dict[TaskPeriod, PeriodTotals]:
+    periods = {}
+    for period in TASK_PERIODS:
+        if parts := [part for record in records for part in record.periods if part.period == period]:
+            periods[period] = _merge_period(parts)
+    return periods
 
 
 def _identify(client: ResolvedProbe | ResolvedLoad) -> tuple[ClientKind, str]:

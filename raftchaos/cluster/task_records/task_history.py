@@ -23,12 +23,13 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.task_records.client_traffic import (
     TRAFFIC_SAMPLE_DELAY_MS,
-    FaultPeriod,
+    FaultTimes,
     RecordedClient,
     TrafficBySelector,
     TrafficSecond,
     record_clients,
     rounded_quantile,
+    timeline_totals,
     timeline_traffic,
 )
 from raftchaos.common import limits
@@ -108,19 +109,16 @@ class TaskOperations:
             "after": [],
         }
 
-    def add(self, operations: Sequence[Operation], at_ms: int, runs: Iterable[Run]) -> None:
+    def add(self, operations: Sequence[Operation], at_ms: int, faults: FaultTimes) -> None:
         """Add the operations of the second that began at `at_ms`.
 
-        A gap between two faults belongs to the period "faults". The gap's operations are first counted as "after", and
-        are moved when the next fault begins.
+        Those between two faults belong to no period. They count as "after" only until the next fault begins.
         """
         by_period = self._totals
-        started_runs = [run for run in runs if 0 < run.active_ms < at_ms + 1000]
-        if any(not run.faults_ended_ms or run.faults_ended_ms > at_ms for run in started_runs):
-            by_period["faults"] = merge_operations(by_period["faults"], by_period["after"], operations)
+        period = faults.classify(at_ms, at_ms + 999)
+        if period != "after":
             by_period["after"] = []
-        else:
-            period: TaskPeriod = "after" if started_runs or by_period["faults"] else "before"
+        if period is not None:
             by_period[period] = merge_operations(by_period[period], operations)
 
     def to_records(self) -> tuple[RecordedOperation, ...]:
@@ -316,7 +314,7 @@ def build_record(
         probe.name: [sample.sample for sample in task_samples if sample.source == ProbeSource(index)]
         for index, probe in enumerate(experiment.steady_state)
     }
-    faults = FaultPeriod.of(task_with_runs.runs)
+    faults = FaultTimes.of(task, task_with_runs.runs)
     observations = TaskRecord(
         node,
         version,
@@ -401,15 +399,9 @@ def _add_counts(first: _Counts, second: _Counts) -> _Counts:
 
 
 def merge_traffic(
-    spans: SpanGrid, records: Iterable[TaskRecord], faults_start_ms: int, faults_end_ms: int, *, live: bool = False
+    spans: SpanGrid, records: Sequence[TaskRecord], task_with_runs: TaskWithRuns | None, *, live: bool = False
 ) -> ReportedTraffic:
-    """Merge the traffic that all nodes recorded.
-
-    Args:
-        faults_start_ms: When the first fault became active, or 0 if none has.
-        faults_end_ms: When the last fault ended, or 0 if faults are still active.
-        live: Whether the task is unfinished.
-    """
+    """Merge the traffic that all nodes recorded. `live` says that the task is unfinished."""
     requests: list[int | None] = [None] * spans.count
     failed = requests.copy()
     latencies = [LogHistogram() for _ in range(spans.count)]
@@ -428,30 +420,47 @@ def merge_traffic(
     ]
     is_hung_by_span = _ignore_short_hangs(is_unanswered_by_span, spans.interval_ms)
 
-    end_ms = spans.start_ms + spans.count * spans.interval_ms
-    first_fault_span = max(0, (faults_start_ms or end_ms) - spans.start_ms) // spans.interval_ms
-    first_recovery_span = max(0, (faults_end_ms or end_ms) + spans.interval_ms - spans.start_ms) // spans.interval_ms
-    periods: dict[TrafficPeriod, tuple[int, int]] = {}
-    if faults_end_ms or live:
-        periods["before"] = (0, first_fault_span)
-        periods["faults"] = (first_fault_span, first_recovery_span)
-        periods["after"] = (first_recovery_span, spans.count)
-    if live:
-        periods["now"] = (max(0, spans.count - _RECENT_SPANS), spans.count)
+    indexes_by_period = {} if task_with_runs is None else _spans_by_period(spans, task_with_runs, live)
+    phases = {
+        period: _summarize_period(
+            spans,
+            [requests[index] for index in indexes],
+            [failed[index] for index in indexes],
+            [latencies[index] for index in indexes],
+            sum(is_hung_by_span[index] for index in indexes),
+        )
+        for period, indexes in indexes_by_period.items()
+    }
+    if task_with_runs is not None and phases:
+        # A span may reach beyond a fault, whereas the clients' totals place each request.
+        clients = [record.clients for record in records]
+        for period, totals in timeline_totals(task_with_runs.task.orchestration, clients).items():
+            counts = {name: getattr(totals, name) for name in ("requests", "failed", "p50", "p95", "p99")}
+            phases[period] = replace(phases[period], **counts)
     return ReportedTraffic(
         requests=tuple(requests),
         failed=tuple(failed),
         p50=tuple(rounded_quantile(histogram, 0.5) for histogram in latencies),
         p95=tuple(rounded_quantile(histogram, 0.95) for histogram in latencies),
         p99=tuple(rounded_quantile(histogram, 0.99) for histogram in latencies),
-        phases={
-            name: _summarize_period(
-                spans, requests[begin:end], failed[begin:end], latencies[begin:end], sum(is_hung_by_span[begin:end])
-            )
-            for name, (begin, end) in periods.items()
-        },
+        phases=phases,
         stalled_intervals=tuple(index for index, is_hung in enumerate(is_hung_by_span) if is_hung),
     )
+
+
+def _spans_by_period(spans: SpanGrid, task_with_runs: TaskWithRuns, live: bool) -> dict[TrafficPeriod, list[int]]:
+    """Return the indexes of the spans of each period. A finished task without faults has no periods."""
+    faults = FaultTimes.of(task_with_runs.task, task_with_runs.runs)
+    if not (faults.intervals or live):
+        return {}
+    indexes: dict[TrafficPeriod, list[int]] = {period: [] for period in TASK_PERIODS}
+    for index in range(spans.count):
+        begin_ms = spans.start_ms + index * spans.interval_ms
+        if period := faults.classify(begin_ms, begin_ms + spans.interval_ms - 1):
+            indexes[period].append(index)
+    if live:
+        indexes["now"] = list(range(spans.count))[-_RECENT_SPANS:]
+    return indexes
 
 
 def _ignore_short_hangs(is_hung_by_span: Iterable[bool], interval_ms: int) -> list[bool]:

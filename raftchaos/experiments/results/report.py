@@ -26,7 +26,7 @@ from raftchaos.probes.traffic.call_units import CallUnit
 from raftchaos.probes.traffic.operation_view import OperationView
 
 TaskPeriod = Literal["before", "faults", "after"]
-"""A phase of a task: before the first fault, from the first fault to the end of the last one, or afterward."""
+"""A phase of a task: before the first fault, while a fault was active, or after the last fault."""
 
 TASK_PERIODS: Final[tuple[TaskPeriod, ...]] = ("before", "faults", "after")
 """The phases in chronological order."""

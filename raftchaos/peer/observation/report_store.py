@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from raftchaos._version import VERSION
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.task_records.client_traffic import (
+    FaultTimes,
     TrafficBySelector,
     TrafficSecond,
     TrafficSelector,
@@ -103,7 +104,7 @@ class _OperationTotals:
         self._baseline.clear()
         if operations:
             for task, totals in self._by_task.items():
-                totals.add(operations, at_ms, state.runs_of(task))
+                totals.add(operations, at_ms, FaultTimes.of(state.tasks[task], state.runs_of(task)))
 
     def of(self, task: str) -> tuple[RecordedOperation, ...]:
         """Return the totals of a task."""

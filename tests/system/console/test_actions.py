@@ -204,3 +204,24 @@ async def test_a_probe_counts_as_traffic(idle_shop: Shop, peer: PeerProcess, bro
     )
     await asyncio.sleep(1)  # The page has the rate of requests now, and needs a moment to show it.
     assert IDLE_NOTICE not in await browser.value("document.body.innerText")
+
+
+async def test_figures_under_faults_leave_out_the_time_between_the_faults(
+    idle_shop: Shop, peer: PeerProcess, browser: Browser
+) -> None:
+    url = f"http://127.0.0.1:{idle_shop.ports['node-1']}/"
+    probe = {"name": "served", "type": "http", "parameters": {"url": url}, "timeoutSeconds": 3}
+    slow = {"scenario": "latency", "durationSeconds": 7, "parameters": {"proxy": "web", "latencyMs": 300}}
+    steps = [{"name": "first", **slow}, {"name": "second", "delayBeforeSeconds": 20, **slow}]
+    task = await asyncio.to_thread(idle_shop.cluster.submit, orchestration("parallel", steps, steadyState=[probe]))
+    view = await asyncio.to_thread(idle_shop.cluster.wait_task, task, 120)
+    await go_to(browser, f"tasks/{task}")
+    await browser.sees("Clients under faults")
+    rows = await browser.value(
+        "[...document.querySelectorAll('tr')].map((row) => [...row.cells].map((cell) => cell.innerText))"
+    )
+    _, _, requests, _, median, *_ = next(row for row in rows if row[0].startswith("served") and "under faults" in row)
+    assert 12 <= int(requests) <= 16
+    assert float(median.removesuffix(" ms").replace(",", "")) >= 280  # A histogram has rounded it.
+    await browser.sees(f"of {requests} requests failed")
+    assert "for 14 s" in view["reasons"][0]["text"]

@@ -288,7 +288,7 @@ def _assemble_report(
     """Build a report from the records of all nodes."""
     experiment = None if task_with_runs is None else hide_hook_paths(task_with_runs.task.orchestration)
     clients = merge_clients(experiment, [record.clients for record in records]) if experiment else ()
-    traffic = merge_traffic(spans, records, task.started_ms, faults_end_ms, live=task.status not in FINAL_TASK_STATUSES)
+    traffic = merge_traffic(spans, records, task_with_runs, live=task.status not in FINAL_TASK_STATUSES)
     evidence = TaskReport(
         task=task,
         summary=explain_verdict(task),

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from raftchaos.cli.views.output import render
 from raftchaos.cli.views.task import task_parts
-from raftchaos.cluster.task_records.client_traffic import FaultPeriod, merge_clients, record_clients
+from raftchaos.cluster.task_records.client_traffic import FaultTimes, merge_clients, record_clients
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation.samples import ProbeSample
 from raftchaos.experiments.reasons.assertions import (
@@ -95,7 +95,7 @@ def test_observed_traffic_counts_a_changed_status_as_the_verdict_does() -> None:
     experiment = experiment_reports.task("entry", (probe,)).orchestration
     healthy = [ProbeSample(1000 * second, ((100, 0),)) for second in range(2, 60)]
     rejected = [ProbeSample(1000 * second, ((100, 0),), statuses=StatusCounts(0, 100)) for second in range(62, 72)]
-    recorded = record_clients(experiment, FaultPeriod(60_000, 70_000), {"users": healthy + rejected}, {}, {})
+    recorded = record_clients(experiment, FaultTimes(((60_000, 70_000),)), {"users": healthy + rejected}, {}, {})
     (client,) = merge_clients(experiment, [recorded])
     assert client.periods["faults"].failed > 900
     report = replace(database_report(status(500)), experiment=experiment, clients=(client,))
@@ -106,7 +106,7 @@ def test_the_queries_of_a_prometheus_probe_are_not_reported_as_requests() -> Non
     probe = ResolvedProbe("errors", "prometheus", {"url": "http://127.0.0.1:9090", "query": "up"}, {"equals": 1})
     experiment = experiment_reports.task("entry", (probe,)).orchestration
     checks = [ProbeSample(1000 * second, ((1, 0),)) for second in range(50, 80)]
-    recorded = record_clients(experiment, FaultPeriod(60_000, 70_000), {"errors": checks}, {}, {})
+    recorded = record_clients(experiment, FaultTimes(((60_000, 70_000),)), {"errors": checks}, {}, {})
     (client,) = merge_clients(experiment, [recorded])
     assert client.periods == {}
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.task_records.client_traffic import TrafficSecond, TrafficSelector
+from raftchaos.cluster.task_records.client_traffic import TrafficSecond, TrafficSelector, merge_clients
 from raftchaos.cluster.task_records.task_history import (
     BASELINE_SECONDS,
     MAX_RECORDED_SECONDS,
@@ -13,8 +14,10 @@ from raftchaos.cluster.task_records.task_history import (
     build_record,
     merge_traffic,
 )
+from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.experiments.results.report import ProbeState, ReportedTraffic
+from raftchaos.experiments.state.runs import Run
 from raftchaos.probes.results.probe_failures import UnexpectedStatus
 from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.spec.load_parameters import LoadParameters
@@ -122,11 +125,34 @@ def test_a_record_has_no_secrets_of_loads() -> None:
     assert (load.parameters.body, load.parameters.requests_per_second) == ("(hidden)", 5.0)
 
 
+def _run(start_seconds: float, end_seconds: float) -> Run:
+    times_ms = {"active_ms": START_MS + int(1000 * start_seconds), "ended_ms": START_MS + int(1000 * end_seconds)}
+    return Run(RunId("t", 1, 0, "n", 1), RunStatus.SUCCEEDED, "n", **times_ms)
+
+
+def test_the_figures_under_faults_leave_out_a_pause_and_agree() -> None:
+    task = experiment_reports.task("paused")
+    page = ResolvedProbe("page", "http", {"url": "http://shop/"}, {})
+    task = replace(task, orchestration=replace(task.orchestration, steady_state=(page,), load=()))
+    runs = (_run(0.5, 7.5), _run(47.5, 54.5))
+    samples = []
+    for at_ms in range(START_MS, START_MS + 60_000, 1000):
+        is_slow = any(run.active_ms <= at_ms < run.ended_ms for run in runs)
+        check = ProbeSample(at_ms, ((1, 0),), duration_ms=350 if is_slow else 50)
+        samples.append(TaskSample(task.id, ProbeSource(0), check))
+    task_with_runs = TaskWithRuns(task, runs)
+    record = build_record("n", "1", task_with_runs, START_MS + 60_000, samples, {})
+    (client,) = merge_clients(task.orchestration, [record.clients])
+    traffic = merge_traffic(SpanGrid.for_task(task, START_MS + 60_000), [record], task_with_runs)
+    for totals in (client.periods["faults"], traffic.phases["faults"]):
+        assert (totals.requests, totals.p50) == (14, pytest.approx(350, rel=0.02))
+
+
 def _merged_traffic(*seconds: tuple[int, int, float], live: bool = False) -> ReportedTraffic:
     """Return a report's traffic for seconds given as (requests, failures, age of the oldest open request)."""
     task = experiment_reports.task("waits")
-    task_with_runs = TaskWithRuns(task, ())
     ended_ms = START_MS + 1000 * len(seconds)
+    task_with_runs = TaskWithRuns(task, (_run(0, len(seconds)),))
     buckets = [
         TrafficBucket(
             0, counts={"type": {REQUEST: (requests, failed)}}, waiting=PendingRequests(int(oldest >= 5), oldest)
@@ -138,7 +164,7 @@ def _merged_traffic(*seconds: tuple[int, int, float], live: bool = False) -> Rep
         for index, bucket in enumerate(buckets)
     ]
     records = [build_record("n", "1", task_with_runs, ended_ms, (), {TrafficSelector(): traffic_seconds})]
-    return merge_traffic(SpanGrid.for_task(task, ended_ms), records, START_MS, 0 if live else ended_ms, live=live)
+    return merge_traffic(SpanGrid.for_task(task, ended_ms), records, task_with_runs, live=live)
 
 
 def test_a_live_report_shows_the_current_failure_rate() -> None:
