@@ -19,6 +19,7 @@ from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.network.address import describe_address_change
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.experiments.state.statuses import ReasonCategory
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
@@ -124,6 +125,9 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
         if any(fault.common.dependency for step in view.steps for fault in step.faults):
             return ["the fault affected nothing: make sure that the service calls the dependency meanwhile"]
         return ["the fault affected nothing: make sure that your service uses its target (see `raftchaos proxy list`)"]
+    observed = view.service.observed if view.service else None
+    if observed is not None and observed.cause is ServiceCause.STILL_BROKEN:
+        return ["restart the service, or add `--repaired NAME` if it works as intended"]
     if category is ReasonCategory.UNHEALTHY_BASELINE:
         errors_before = await initial_errors
         errors_after = await _fetch_upstream_errors(client)

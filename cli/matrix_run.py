@@ -24,7 +24,7 @@ from raftchaos.experiments.report.matrix.cells import build_matrix, judge_cell
 from raftchaos.experiments.results.dependency_matrix import CellFinding, CellPosition, FaultKind, MatrixCell, PastResult
 from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.state.cells import CellDefinition
-from raftchaos.experiments.validation.cell import DIGEST_ANNOTATION, RUN_ANNOTATION, acceptance_in
+from raftchaos.experiments.validation.cell import DIGEST_ANNOTATION, REPAIRED_ANNOTATION, RUN_ANNOTATION, acceptance_in
 
 if TYPE_CHECKING:
     from raftchaos.cluster.client import Client
@@ -91,12 +91,10 @@ class MatrixRun:
         """Return an experiment with the annotations by which `--resume` recognizes its result."""
         if experiment.name not in self._planned:
             return experiment
-        metadata = experiment.source_data["metadata"]
-        annotations = {**metadata["annotations"], DIGEST_ANNOTATION: self._planned[experiment.name].digest}
+        annotations = {DIGEST_ANNOTATION: self._planned[experiment.name].digest}
         if self.has_table:
             annotations[RUN_ANNOTATION] = str(self.started_ms)
-        source_data = {**experiment.source_data, "metadata": {**metadata, "annotations": annotations}}
-        return replace(experiment, source_data=source_data)
+        return _annotated(experiment, annotations)
 
     async def refresh(self, client: Client, experiments: Iterable[str]) -> list[str]:
         """Fetch the cluster's results. Return the running tasks that share a service or dependency with experiments."""
@@ -140,8 +138,7 @@ class MatrixRun:
     ) -> list[TaskReport]:
         """Block what was blocked when a run stopped, and return those of its reports that still count.
 
-        A report counts if its file is not among the `edited`, and its cell has passed, failed or is blocked. Only the
-        user knows whether a service was repaired, since a new baseline would take a dead worker's silence for normal.
+        A report counts if its file is not among the `edited`, and its cell has passed, failed or is blocked.
         """
         cells = [judge_cell(self.positions[report.task.name], report) for report in reports]
         # If a later experiment has run on the same service, the user had repaired it by then.
@@ -204,6 +201,18 @@ class MatrixRun:
             if result is not None and (ended_ms is None or result.ended_ms < ended_ms):
                 return result
         return None
+
+
+def with_repaired(experiment: Document, services: Sequence[str]) -> Document:
+    """Return an experiment whose submission makes the cluster forget the damage of these services."""
+    return _annotated(experiment, {REPAIRED_ANNOTATION: "\n".join(services)}) if services else experiment
+
+
+def _annotated(experiment: Document, new_annotations: dict[str, str]) -> Document:
+    metadata = experiment.source_data["metadata"]
+    annotations = {**(metadata.get("annotations") or {}), **new_annotations}
+    source_data = {**experiment.source_data, "metadata": {**metadata, "annotations": annotations}}
+    return replace(experiment, source_data=source_data)
 
 
 def affected_services(broken_service: str, positions: Collection[CellPosition]) -> set[str]:

@@ -266,7 +266,7 @@ class WaitOptions(NamedTuple):
     resume: bool
     """Whether the cells keep the results that the latest run has reached."""
     repaired: tuple[str, ...]
-    """The services that this run has left broken, and that the user has repaired since."""
+    """The services that an experiment has left broken, and that the user has repaired since."""
 
     def table_cells(self, reports: Iterable[TaskReport | MissingReport]) -> list[MatrixCell]:
         """Return the cells of the run's table, or none if it has no table."""
@@ -301,6 +301,7 @@ async def run_experiments(
 
     A run with a dependency matrix skips the experiments that a broken service affects.
     """
+    from raftchaos.cli.matrix_run import with_repaired
     from raftchaos.experiments.report.junit import MissingReport
 
     reports: dict[str, TaskReport | MissingReport] = {
@@ -309,7 +310,8 @@ async def run_experiments(
     ran_to_end = False
     try:
         if options.parallel:
-            await _run_group(client, experiments, documents, options, finished, reports)
+            group = [with_repaired(experiment, options.repaired) for experiment in experiments]
+            await _run_group(client, group, documents, options, finished, reports)
         else:
             if options.resume:
                 await _resume(client, options, finished, reports)
@@ -356,13 +358,18 @@ async def _run_in_turn(
     reports: dict[str, TaskReport | MissingReport],
 ) -> None:
     """Run each experiment that has not finished yet. A refusal ends a run with a table only if nothing else runs."""
+    from raftchaos.cli.matrix_run import with_repaired
+
     matrix = options.matrix
     resumed_names = {task.name for task in finished}
     refusals: list[RaftchaosError] = []
     for experiment in matrix.ordered(experiments):
         if experiment.name in resumed_names or matrix.is_blocked(experiment.name):
             continue
-        run_experiment = partial(_run_alone, client, matrix.stamped(experiment), documents, options, finished, reports)
+        stamped = matrix.stamped(experiment)
+        if len(finished) == len(resumed_names):  # Any later experiment has to respect what the first one breaks.
+            stamped = with_repaired(stamped, options.repaired)
+        run_experiment = partial(_run_alone, client, stamped, documents, options, finished, reports)
         try:
             await (repeat_while_too_slow(run_experiment) if matrix.has_table else run_experiment())
         except (Refused, NotFound) as error:

@@ -73,7 +73,7 @@ With several tasks, the command returns the worst of their codes.
     "--repaired",
     multiple=True,
     metavar="NAME",
-    help="With --resume: a service that the run has left broken works again. May be given several times.",
+    help="A service that an experiment has left broken works as intended. Implies --wait. May be given several times.",
 )
 @click.option("--replace", is_flag=True, help="Let a schedule replace a different one of the same name.")
 @click.option("--dry-run", is_flag=True, help="Only show which nodes and runs would be affected.")
@@ -125,7 +125,8 @@ def command(
     scheduled_experiments = [document for document in experiments if document.data["spec"].get("schedule") is not None]
     immediate_experiments = [document for document in experiments if document not in scheduled_experiments]
     matrix_run = MatrixRun(immediate_experiments, documents)
-    _check_matrix_options(matrix_run, repaired, parallel=parallel, resume=resume)
+    _check_repaired(repaired, immediate_experiments, matrix_run)
+    _check_matrix_options(matrix_run, parallel=parallel, resume=resume)
     check_reports(reports, len(immediate_experiments), has_matrix=matrix_run.has_table)
     # The peer of the application's project holds the secrets that the application refers to.
     peers = _choose_peers(peers, files if application is None else [application], experiments, scheduled_experiments)
@@ -155,7 +156,7 @@ def command(
         for schedule in schedules:
             print_note(f"{schedule.name} runs by its schedule: `raftchaos schedule show {schedule.name}`")
     runs_sequentially = len(experiments) > 1 and not parallel
-    if not (wait or reports or runs_sequentially):
+    if not (wait or reports or repaired or runs_sequentially):
         views = call_peer(
             peers, lambda client: cancel_on_signal(_submit_without_waiting(client, experiments, documents))
         )
@@ -225,9 +226,19 @@ def run_exit_code(tasks: Sequence[TaskView], cells: Sequence[MatrixCell]) -> int
     return max(codes, key=EXIT_CODES_BY_SEVERITY.index)
 
 
-def _check_matrix_options(matrix_run: MatrixRun, repaired: Sequence[str], *, parallel: bool, resume: bool) -> None:
-    if repaired and not resume:
-        raise UsageError("--repaired applies only to a run that is continued", hint="add --resume")
+def _check_repaired(repaired: Sequence[str], experiments: Sequence[Document], matrix_run: MatrixRun) -> None:
+    names = {name for cell in matrix_run.positions.values() for name in (cell.service, cell.dependency)}
+    for experiment in experiments:
+        probes = experiment.data["spec"].get("steadyState") or ()
+        names.update(probe["parameters"]["service"] for probe in probes if probe["type"] == "service")
+    if unknown := [name for name in repaired if name not in names]:
+        raise UsageError(
+            f"--repaired names {unknown[0]}, which none of these experiments tests",
+            hint="name a service as the table or its `service` probe does",
+        )
+
+
+def _check_matrix_options(matrix_run: MatrixRun, *, parallel: bool, resume: bool) -> None:
     if parallel and matrix_run.has_table:
         raise UsageError(
             "the experiments of a table cannot run in parallel, because the faults of one would spoil the others",

@@ -64,8 +64,8 @@ cgroup or a user of its own, and a pod must allow faults. Otherwise the result i
 lacks `nft` or a feature of the kernel, the experiment is refused.
 
 The probe sees only TCP, so neither Unix sockets nor UDP. It does not see the answers in HTTPS or HTTP/2, or those
-that a sidecar passes on over a pod's loopback. An answer that breaks off after its status line counts as good. Times
-are precise to about 30 ms. If counting needs more than a quarter of a core, or packets are lost, the second is marked
+that a sidecar passes on over a pod's loopback. An answer that breaks off counts as an error. Times are
+precise to about 30 ms. If counting needs more than a quarter of a core, or packets are lost, the second is marked
 as incomplete, and a silence in it proves nothing.\
 """,
 }

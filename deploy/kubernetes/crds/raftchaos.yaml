@@ -186,7 +186,8 @@ spec:
                         - after
                     from:
                       description: 'The nodes that run the probe: one (the default; another node takes over if that one is
-                        lost), targets, {names} or {selector}. For a `service` probe, the default is targets.'
+                        lost), targets, {names} or {selector}. For a `service` probe, the default is targets. An `http` or
+                        `tcp` probe of a loopback address runs where the `service` probe does, or else on the targets.'
                       x-kubernetes-preserve-unknown-fields: true
                     intervalSeconds:
                       description: How often the probe runs, in seconds, 0.1 to 3600. If omitted, it runs once a second, and

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from raftchaos.cluster.planning.hooks import plan_end_hooks
 from raftchaos.cluster.planning.planning_round import PlanningRound
 from raftchaos.cluster.planning.summarizing import fit_summary, full_summary
@@ -39,7 +41,7 @@ def plan_ending(
         return hook_commands
     # The state machine sets the time of the end. The largest number leaves space for it.
     summary = summarize(progress, evaluation, MAX_INT64, conclude)
-    return [FinishTask(term, task.id, round_.state.revision_of(task.id), summary)]
+    return [FinishTask(term, task.id, round_.state.revision_of(task.id), summary, evaluation.damage)]
 
 
 def summarize(
@@ -47,7 +49,7 @@ def summarize(
 ) -> FinishedTask:
     """Return the summary of a task whose runs have all ended, with its verdict, and within the limits on its size."""
     task = progress.task
-    evaluation = abridge_evaluation(evaluation)
+    evaluation = abridge_evaluation(replace(evaluation, damage=()))
     conclusion = conclude(progress, evaluation)
     hook_failures = [
         EndHookFailed(task.orchestration.hooks[call.hook_index].action.name, call.failure)

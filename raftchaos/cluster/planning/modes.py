@@ -267,9 +267,10 @@ def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
         return []
     if task.status is TaskStatus.RECOVERING and not round_.evaluator.assess_health(task).is_decided:
         return []
-    needs_evaluation = (
-        task.may_have_injected and not task.recovering_since_ms and task.final_status in (None, TaskStatus.ABORTED)
-    )
+    # A step that was late has failed, but its faults may have broken the service all the same.
+    was_late = task.final_status is TaskStatus.FAILED and any(run.reason in run_reasons.LATE for run in progress.runs)
+    has_verdict = was_late or task.final_status in (None, TaskStatus.ABORTED)
+    needs_evaluation = task.may_have_injected and not task.recovering_since_ms and has_verdict
     if needs_evaluation and not round_.evaluator.has_samples_until(progress.last_ended_ms):
         return []  # The verdict needs all samples up to the end of the last fault.
     result = round_.evaluator.evaluate_reach(task)

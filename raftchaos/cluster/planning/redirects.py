@@ -148,8 +148,9 @@ def plan_end(round_: PlanningRound, progress: Progress, state: RedirectState) ->
     evaluation = task.evaluation
     if state.end is not None and isinstance(state.end.evidence, ServiceFinding) and not state.broke_at_start:
         # The evaluation was stored before the end of the redirects, from which the service has not recovered.
+        damage = round_.evaluator.evaluate(task).damage or evaluation.damage
         findings = [finding for finding in (evaluation.service_finding, state.end.evidence) if finding is not None]
-        evaluation = replace(evaluation, service_finding=worst_finding(findings))
+        evaluation = replace(evaluation, service_finding=worst_finding(findings), damage=damage)
     return plan_ending(round_, progress, evaluation)
 
 

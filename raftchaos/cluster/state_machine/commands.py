@@ -39,6 +39,7 @@ from raftchaos.common.records.record import Count, Finite, Integer, Record
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
 from raftchaos.experiments.state.cells import CellHistory
+from raftchaos.experiments.state.damage import TaskDamage
 from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
 from raftchaos.experiments.state.redirects import SwitchOutcome
@@ -358,6 +359,8 @@ class FinishTask(LeaderCommand, frozen=True):
     """The revision of the task from which the summary was computed. The command is refused if there is a later one."""
     summary: FinishedTask
     """The task's final status, verdict and details. Its `ended_ms` is replaced by the time of the log entry."""
+    damage: TaskDamage = ()
+    """What the task has left broken."""
 
 
 class RecordCellResult(LeaderCommand, frozen=True):

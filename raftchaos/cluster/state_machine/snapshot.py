@@ -31,6 +31,7 @@ from raftchaos.common.records.record import Count, Record
 from raftchaos.common.records.record import pack as pack_record
 from raftchaos.common.records.record import unpack as unpack_record
 from raftchaos.experiments.state.cells import StoredCell
+from raftchaos.experiments.state.damage import StoredDamage
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.runs import Run, UnrevertedRun
 from raftchaos.experiments.state.schedules import Freeze, Schedule
@@ -122,6 +123,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     autopilot: AutopilotState = field(default_factory=AutopilotState)
     cells: tuple[StoredCell, ...] = ()
     catalogs: dict[str, Catalog] = field(default_factory=dict)
+    damage: tuple[StoredDamage, ...] = ()
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -167,6 +169,7 @@ def pack(snapshot: Snapshot) -> bytes:
             task_revisions=state.task_revisions,
             autopilot=state.autopilot,
             cells=tuple(state.cells.values()),
+            damage=_values_sorted_by_key(state.damage),
         )
     )
 
@@ -256,6 +259,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         task_revisions=stored.task_revisions,
         autopilot=stored.autopilot,
         cells=_index_by("key", stored.cells),
+        damage=_index_by("key", stored.damage),
     )
     requests = ResultCache(stored.older_results, stored.younger_results)
     return Snapshot(stored.applied_index, state, requests, stored.last_audited_index, stored.wall_ms)

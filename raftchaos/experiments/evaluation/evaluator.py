@@ -239,6 +239,8 @@ class SteadyStateEvaluator(Evaluator):
                     monitor.first_fault_ms = min(run.granted_ms or MAX_INT64 for run in redirects)
             for series in monitor.service_series.values():
                 series.set_runs(task, [*runs, *redirects])
+                if not task.may_have_injected:
+                    series.earlier_damage = state.damage
             monitor.one_shot_window = window_since_one_shot(task, runs)
             monitor.parallel_windows = parallel_steps_windows(task, runs)
             monitor.update(now_ms, unevaluated_windows(Progress(task, runs)) if task.may_have_injected else [])
@@ -458,7 +460,7 @@ class SteadyStateEvaluator(Evaluator):
 
     def evaluate_reach(self, task: Task) -> ReachResult | None:
         monitor = self._monitor_for(task)
-        runs = self._state.runs_of(task.id)
+        runs = [*self._state.runs_of(task.id), *self._state.redirects_of(task.id)]
         analysis = monitor.reach_analysis
         if analysis is None or (analysis.task, analysis.runs) != (task, runs):
             analysis = ReachAnalysis(monitor.reach.copy(), task, runs, self._state.nodes)

@@ -25,6 +25,8 @@ from statistics import median, quantiles
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.schema.reason import NameSample
@@ -53,11 +55,13 @@ from raftchaos.experiments.state.progress import Progress
 from raftchaos.experiments.state.resolved import AssertionKind, ResolvedOrchestration
 from raftchaos.experiments.state.runs import Run, Survival
 from raftchaos.experiments.state.tasks import Task
+from raftchaos.faults.spec.redirect_steps import selection_of
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.probes.traffic.call_log import CallLog, CallSlot, RequestPeriod
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.results.coverage import has_selected_calls
+from raftchaos.proxy.results.effects import proxies_among
 
 _REQUEST_PROBE_TYPES: Final = ("http", "tcp")
 """The types of the probes that judge a service by nothing but the requests that they send to it."""
@@ -120,15 +124,17 @@ def timed_sources(orchestration: ResolvedOrchestration) -> frozenset[int]:
 
 
 def _proxy_faults(step: ResolvedStep) -> dict[int, ResolvedFault]:
-    """Return a step's faults on the nodes' proxies by index. Those of pods and redirects are left out."""
+    """Return a step's faults on the nodes' proxies by index. Those in front of a pod's ports are left out."""
     return {
         index: fault
         for index, fault in enumerate(step.faults)
-        if fault.type in PROXY_FAULTS and not (step.pods or fault.is_redirected)
+        if fault.type in PROXY_FAULTS and (fault.is_redirected or not step.pods)
     }
 
 
-def _injected_faults(task: Task, active_runs: Sequence[Run], nodes: Mapping[str, Node]) -> Iterator[_InjectedFault]:
+def _injected_faults(
+    task: Task, active_runs: Sequence[Run], nodes: Mapping[str, Node], redirects: Sequence[Run]
+) -> Iterator[_InjectedFault]:
     """Yield the faults on the nodes' proxies that were active in any of the runs."""
     steps = task.orchestration.steps
     runs_by_step: dict[int, list[Run]] = {}
@@ -147,11 +153,12 @@ def _injected_faults(task: Task, active_runs: Sequence[Run], nodes: Mapping[str,
             yield _InjectedFault(
                 steps[step_index],
                 fault,
-                _proxies_of(fault, task, nodes),
+                _redirect_proxies(fault, task, redirects) if fault.is_redirected else _proxies_of(fault, task, nodes),
                 runs,
                 selects_calls=any(map(has_selected_calls, effects)),
                 is_only_cause=all(
-                    other.type in PROXY_FAULTS and other.common.proxies == fault.common.proxies
+                    other.type in PROXY_FAULTS
+                    and (other.common.proxies, selection_of(other)) == (fault.common.proxies, selection_of(fault))
                     for other in concurrent_faults
                 ),
             )
@@ -241,17 +248,21 @@ class ReachEvaluator:
         """Measure the calls of each source, and compare them with the faults of the runs, which must have ended.
 
         An earlier result in `task.evaluation` is kept where the data no longer decides, as after the loss of a node.
+        `runs` includes those of the task's redirects, which name their proxies for as long as they last.
         """
+        redirects = [run for run in runs if run.id.is_redirect and run.active_ms]
+        runs = [run for run in runs if not run.id.is_redirect]
+        nodes = _with_redirects(nodes, redirects)
         stored = ReachResult(task.evaluation.dependency_calls, task.evaluation.reach)
         if not self._sources or (stored.dependency_calls and stored.reach is None):
             return stored
         active_runs = [run for run in runs if run.active_ms]
         counted_runs = [run for run in Progress(task, runs).counted_runs if run.active_ms]
-        faults = list(_injected_faults(task, counted_runs, nodes))
+        faults = list(_injected_faults(task, counted_runs, nodes, redirects))
         if not (self._periods and self._logs_by_node):
             return stored if stored.reach else ReachResult(reach=self._reach_without_data(task, faults))
         faulted_proxies = [proxy for injected in faults for proxy in injected.proxies]
-        fault_free = self._fault_free_period(active_runs)
+        fault_free = self._fault_free_period(active_runs, max((run.active_ms for run in redirects), default=0))
         calls = self._measure(task, nodes, faulted_proxies, fault_free)
         dependency_calls = tuple(calls.values())[: limits.MAX_DEPENDENCY_CALLS]
         if _judges_other_traffic(task.orchestration):
@@ -296,17 +307,17 @@ class ReachEvaluator:
 
     # ---- Measuring
 
-    def _fault_free_period(self, active_runs: Sequence[Run]) -> Interval:
-        """Return the time before the first fault, or else that after the last one if too few requests are known."""
+    def _fault_free_period(self, active_runs: Sequence[Run], since_ms: int) -> Interval:
+        """Return the time from `since_ms` to the first fault, or that after the last if too few requests are known."""
         first_fault_ms = min((run.granted_ms or run.active_ms for run in active_runs), default=MAX_INT64)
         baseline_requests = sum(
             period.requests
             for periods in self._periods.values()
             for period in periods
-            if period.end_ms < first_fault_ms
+            if since_ms <= period.start_ms and period.end_ms < first_fault_ms
         )
         if baseline_requests >= _MIN_BASELINE_REQUESTS or not active_runs:
-            return 0, first_fault_ms
+            return since_ms, first_fault_ms
         return max(run.ended_ms for run in active_runs), MAX_INT64
 
     def _measure(
@@ -317,6 +328,8 @@ class ReachEvaluator:
         named_proxies = {
             name for step in task.orchestration.steps for fault in step.faults for name in fault.common.proxies
         }
+        if task.redirect is not None:
+            named_proxies.update(faulted_proxies)
         # A proxy without calls is of interest only if a fault names it. A cluster has many such proxies as spare ports.
         proxies = [proxy for proxy in faulted_proxies if proxy in called_proxies or proxy in named_proxies]
         proxies = list(dict.fromkeys([*proxies, *sorted(called_proxies)]))
@@ -510,7 +523,24 @@ class ReachAnalysis:
 
 
 def _dependency_names(injected: _InjectedFault) -> NameSample:
-    return NameSample.from_names(injected.fault.common.proxies or injected.proxies)
+    common = injected.fault.common
+    return NameSample.from_names([common.called] if common.called else common.proxies or injected.proxies)
+
+
+def _with_redirects(nodes: Mapping[str, Node], redirects: Iterable[Run]) -> Mapping[str, Node]:
+    """Return the nodes with the proxies of a task's redirects beside their own."""
+    extended = dict(nodes)
+    for run in redirects:
+        if node := extended.get(run.node):
+            extended[run.node] = replace(node, proxies=(*node.proxies, *proxies_among(run.targets)))
+    return extended
+
+
+def _redirect_proxies(fault: ResolvedFault, task: Task, redirects: Iterable[Run]) -> list[str]:
+    """Return the proxies through which a fault's calls are redirected."""
+    selection = selection_of(fault)
+    runs = (run for run in redirects if selection_of(task.orchestration.step_of(run.id).faults[0]) == selection)
+    return sorted({proxy for run in runs for proxy in proxies_among(run.targets)})
 
 
 def _hosts_of(proxy: str, task: Task, nodes: Mapping[str, Node]) -> list[str]:

@@ -32,6 +32,7 @@ from raftchaos.experiments.evaluation.redirects import (
     verdict_with_switches,
     were_intact_at,
 )
+from raftchaos.experiments.reasons.assertions import JobsNotDone
 from raftchaos.experiments.reasons.execution import (
     AmountNotReached,
     ContinuedWithoutNodes,
@@ -54,7 +55,7 @@ from raftchaos.experiments.reasons.execution import (
 )
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
-from raftchaos.experiments.reasons.steady_state import TargetLost
+from raftchaos.experiments.reasons.steady_state import NotRecovered, RecoveryUnknown, TargetLost
 from raftchaos.experiments.state import run_reasons
 from raftchaos.experiments.state.evaluation import Evaluation
 from raftchaos.experiments.state.progress import Progress, SlotState, may_have_happened, slot_of
@@ -103,6 +104,9 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
         conclusion = _without_recovery(conclusion, stayed_down)
     elif evaluation.service_finding is not None:
         conclusion = _with_service_finding(progress, conclusion, evaluation.service_finding)
+    waiting_jobs = next((each.reason for each in evaluation.assertions if isinstance(each.reason, JobsNotDone)), None)
+    if waiting_jobs and waiting_jobs not in conclusion.explanation.reasons:
+        conclusion = conclusion._replace(explanation=conclusion.explanation.extended(waiting_jobs))
     if failed_restart := _first_failed_restart(progress):
         conclusion = conclusion._replace(explanation=conclusion.explanation.extended(failed_restart))
     if any(isinstance(reason, TargetLost) for reason in conclusion.explanation.reasons):
@@ -119,6 +123,10 @@ def _with_service_finding(progress: Progress, conclusion: Conclusion, finding: S
         return Conclusion(status, Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, finding, *others))
     if verdict is Verdict.PASSED and not finding.is_failure:
         return conclusion._replace(explanation=Explanation.of(explanation.category, finding, *others))
+    main_reason = next(iter(explanation.reasons), None)
+    if finding.cause is ServiceCause.SERVER_SLOW and isinstance(main_reason, NotRecovered | RecoveryUnknown):
+        # That server also explains why the other probes still fail.
+        return Conclusion(status, Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, finding))
     if not (finding.is_failure or finding.restarts):
         return conclusion
     if verdict is Verdict.FAILED or not finding.is_failure:
@@ -408,7 +416,10 @@ def missing_evidence(progress: Progress, finding: ServiceFinding | None = None) 
             cut_reason := next((run.reason for run in runs if run.reason in _CUT_SHORT_REASONS), "")
         ):
             return StepCutShort(step_name, cut_reason)
-        if index not in inapplicable and (weak_fault := _first_weak_fault(progress.task, steps[index], runs)):
+        weak_fault = None if index in inapplicable else _first_weak_fault(progress.task, steps[index], runs)
+        # A service that has reacted to the first fault by avoiding its dependency cannot meet the later ones.
+        is_avoided = index > 0 and finding is not None and finding.cause is ServiceCause.DEPENDENCY_AVOIDED
+        if weak_fault and not (is_avoided and isinstance(weak_fault, FaultAffectedNothing)):
             return weak_fault
     return _inapplicable_event(progress, inapplicable)
 

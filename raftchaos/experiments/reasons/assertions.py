@@ -270,7 +270,15 @@ class AuditStateLost(BaseReason, frozen=True):
     load: str
 
 
-WriteAuditGap = AuditNotFinished | AuditReadFailed | AuditStateLost
+class JobsNotDone(BaseReason, frozen=True):
+    """Confirmed writes are missing while the worker that stores them is silent, so they may still be in its queue."""
+
+    load: str
+    count: int | None = None
+    """The number of those writes, if it is known."""
+
+
+WriteAuditGap = AuditNotFinished | AuditReadFailed | AuditStateLost | JobsNotDone
 """Any reason why the writes of a load could not all be verified."""
 
 

@@ -523,6 +523,8 @@ def _write_audit_gap(reason: assertions.WriteAuditGap) -> str:
             return f"the task ended before {node} read them back, or its record of them was lost"
         case assertions.AuditReadFailed(_, node, failure):
             return f"{describe_failure(failure)} ({node})"
+        case assertions.JobsNotDone(_, count):
+            return f"{count or 'some'} of these jobs are not done, and may still be waiting for the silent worker"
         case assertions.AuditStateLost():
             return "a node that sent them was lost, along with its record of them"
         case _:

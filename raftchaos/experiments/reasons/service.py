@@ -20,7 +20,7 @@ class ServiceResult(StrEnum):
     SURVIVED = "survived"
     """Requests met the faults, and all answers were as good as before."""
     DEGRADED = "degraded"
-    """Answers failed or were late, or the service was restarted."""
+    """Answers failed or were late, or the service was restarted, or it does without the dependency."""
     RESUMED = "resumed"
     """No request met the faults, and the service's own work went on afterward. Lost jobs would not show."""
     NOT_RECOVERED = "notRecovered"
@@ -40,6 +40,10 @@ class ServiceCause(StrEnum):
     """`count` of `total` requests for the route `subject` were late, by up to `duration_ms`."""
     REQUESTS_HUNG = "requestsHung"
     """A request for the route `subject` waited for `duration_ms` while the dependency was silent."""
+    UNRELATED_ROUTE_SUFFERED = "unrelatedRouteSuffered"
+    """`count` of `total` requests for the route `subject` failed or were late, although it calls no faulty server."""
+    DEPENDENCY_AVOIDED = "dependencyAvoided"
+    """The answers are good, but the requests no longer call the dependency, as after the failure of a cache."""
     RESTARTED = "restarted"
     """The process `subject` exited and was replaced, and no client was cut off."""
     CRASHED = "crashed"
@@ -58,7 +62,10 @@ class ServiceCause(StrEnum):
     KEPT_DEAD_CONNECTIONS = "keptDeadConnections"
     """After `duration_ms` of a fault that a client can get away from, the service still used its old connections."""
     KEPT_READ_ONLY_CONNECTIONS = "keptReadOnlyConnections"
-    """After `duration_ms`, the service had not given up the connections on which its writes were refused."""
+    """After `duration_ms`, the service had not given up the connections on which its writes were refused.
+
+    If it is known, `count` is the number of those writes.
+    """
 
     NO_TRAFFIC = "noTraffic"
     """The service had no requests and no work that involves the dependency."""
@@ -74,6 +81,10 @@ class ServiceCause(StrEnum):
     """A kind of message has not come back, but the service is connected, and the fault was long."""
     PROCESS_MISSING = "processMissing"
     """The process `subject` has ended and was not replaced, but it may have been meant to end."""
+    SERVER_SLOW = "serverSlow"
+    """The route `subject` is still bad, but a server that the service calls takes up to `duration_ms` to reply."""
+    WRITES_MAY_BE_LOST = "writesMayBeLost"
+    """`count` writes were refused on old connections, but they were few, or may have been repeated on new ones."""
     NOT_OBSERVED = "notObserved"
     """Records are missing or incomplete."""
     STILL_OBSERVING = "stillObserving"
@@ -82,6 +93,8 @@ class ServiceCause(StrEnum):
     """The service had no process before the first fault."""
     FAILING_BEFORE = "failingBefore"
     """Most requests of every route failed before the first fault: `count` of `total`."""
+    STILL_BROKEN = "stillBroken"
+    """An earlier task has left the service without `subject`, and that was not back before the first fault."""
 
 
 class ServiceFinding(BaseReason, frozen=True):

@@ -25,6 +25,7 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
     subject = _printable(finding.subject or "the service")
     share = f"{finding.count} of {finding.total} requests"
     duration = f"{finding.duration_ms / 1000:.0f} s"
+    dependency = _printable(finding.dependency or "the dependency")
     match finding.cause:
         case ServiceCause.REQUESTS_WELL:
             requests = "1 request" if finding.count == 1 else f"{finding.count} requests"
@@ -37,6 +38,10 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             return f"{share} for {subject} were late, and took up to {duration}"
         case ServiceCause.REQUESTS_HUNG:
             return f"a request for {subject} hung for at least {duration}"
+        case ServiceCause.UNRELATED_ROUTE_SUFFERED:
+            return f"{share} for {subject} failed or were late, although that route does not call {dependency}"
+        case ServiceCause.DEPENDENCY_AVOIDED:
+            return f"the service answers well, but has stopped calling {dependency}"
         case ServiceCause.RESTARTED:
             return f"{_exit(finding)} and was restarted {_times(finding.restarts)}, without cutting off a client"
         case ServiceCause.CRASHED:
@@ -55,7 +60,8 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
         case ServiceCause.KEPT_DEAD_CONNECTIONS:
             return f"the service still relied on its old connections after {duration}"
         case ServiceCause.KEPT_READ_ONLY_CONNECTIONS:
-            return f"the service still kept connections that refuse its writes after {duration}"
+            writes = f", and {finding.count} refused writes were not repeated elsewhere" if finding.count else ""
+            return f"the service still kept connections that refuse its writes after {duration}{writes}"
         case ServiceCause.NO_TRAFFIC:
             return "the service had no requests or work that met the fault"
         case ServiceCause.FAULT_NOT_MET:
@@ -70,6 +76,10 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             return f"there were no more {subject} for {duration}, but their producer may have paused during the fault"
         case ServiceCause.PROCESS_MISSING:
             return f"{_exit(finding)} and was not replaced, which may have been intended"
+        case ServiceCause.SERVER_SLOW:
+            return f"{subject} still failed or was late, but a server that the service calls took up to {duration}"
+        case ServiceCause.WRITES_MAY_BE_LOST:
+            return f"old connections refused {finding.count} of the service's writes, which it may have repeated"
         case ServiceCause.NOT_OBSERVED:
             return "the service was not observed for all of the time"
         case ServiceCause.STILL_OBSERVING:
@@ -78,6 +88,8 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             return "the service has no process"
         case ServiceCause.FAILING_BEFORE:
             return f"{share} failed without any fault"
+        case ServiceCause.STILL_BROKEN:
+            return f"an earlier experiment has left the service without {subject}, and that has not changed"
         case _:
             assert_never(finding.cause)
 
@@ -94,6 +106,19 @@ def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - on
             return fixes.add_timeout(dependency) if finding.is_failure else None
         case ServiceCause.REQUESTS_HUNG:
             return fixes.add_timeout(dependency)
+        case ServiceCause.UNRELATED_ROUTE_SUFFERED:
+            return (
+                f"Limit how many threads or connections may wait for {dependency} at once (a bulkhead), and fail "
+                "further calls immediately. If this outage is acceptable, raise the probe's `maxOutageSeconds`."
+            )
+        case ServiceCause.DEPENDENCY_AVOIDED:
+            return f"That is fine for a cache. If the service has to store data in {dependency}, check that it does."
+        case ServiceCause.SERVER_SLOW:
+            return "Find out why that server is slow, and run the experiment again when it is well."
+        case ServiceCause.WRITES_MAY_BE_LOST:
+            return f"{fixes.discard_read_only_connections(dependency)} An audit shows whether writes are lost."
+        case ServiceCause.STILL_BROKEN:
+            return "Restart the service. If it works as intended, repeat the command with --repaired and its name."
         case ServiceCause.RESTARTED:
             return f"If the exit is not deliberate, work in progress may be lost. {_exit_advice(finding, dependency)}"
         case ServiceCause.CRASHED:

@@ -10,12 +10,14 @@ import yaml
 
 from raftchaos.common.text import format_names
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.evaluation.active_intervals import merge_intervals
 from raftchaos.experiments.report import charts, tables
 from raftchaos.experiments.report import text as report_text
 from raftchaos.experiments.report.advice import advice_for
 from raftchaos.experiments.report.moved_section import moved_blocks
 from raftchaos.experiments.results.explanations import explain_run
 from raftchaos.experiments.results.report import ReportedProbe, TaskReport
+from raftchaos.experiments.state.run_reasons import LATE
 from raftchaos.reports.document import (
     Block,
     BulletList,
@@ -129,6 +131,10 @@ def _key_facts(report: TaskReport) -> Facts:
     elif report.faults_ended_ms and task.started_ms:
         active_ms = sum(max(0, end_ms - begin_ms) for begin_ms, end_ms in charts.fault_periods(report))
         fault_duration = format_duration(active_ms / 1000)
+        late_runs = [run for _, run in report_text.all_runs(report) if run.reason in LATE and not run.active_ms]
+        if late_intervals := merge_intervals((run.granted_ms, run.ended_ms) for run in late_runs if run.granted_ms):
+            late_ms = sum(end_ms - begin_ms for begin_ms, end_ms in late_intervals)
+            fault_duration += f", and for up to {format_duration(late_ms / 1000)} in attempts that began late"
     fault_names = ", ".join(faults)
     time_to_recovery_ms = task.service.time_to_recovery_ms if task.service else None
     facts = {

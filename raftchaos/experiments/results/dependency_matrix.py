@@ -85,6 +85,8 @@ class CellFinding(StrEnum):
     RECOVERED_LATE = "recoveredLate"
     RESTARTED = "restarted"
     """A process exited and was replaced, which the experiment has allowed."""
+    DEPENDENCY_AVOIDED = "dependencyAvoided"
+    """The service answers well, but has stopped calling the dependency."""
     LOST_WRITES = "lostWrites"
     """The audit has found writes that were lost, duplicated or reordered."""
     REQUESTS_FAILED = "requestsFailed"
@@ -153,7 +155,7 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
     inapplicable_step: str | None = None
     """Why a step does not apply to the service, as a clause. The outcome rests on the other steps, if there are any."""
     outage_seconds: float | None = None
-    """For a long outage, the time for which the dependency was to refuse connections."""
+    """For a long outage, the time for which the dependency has refused connections."""
     ended_ms: int | None = None
     acceptance: str | None = None
     """The reason for which the experiment's file accepts a failure."""
@@ -166,10 +168,7 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
 
     @property
     def is_service_broken(self) -> bool:
-        """Whether the service was or may have been broken at the end, so that no other experiment should follow.
-
-        The next one would take the silence of a stopped worker for its usual state.
-        """
+        """Whether the service was or may have been broken at the end, so that no other experiment should follow."""
         return self.finding in (CellFinding.STAYED_BROKEN, CellFinding.MAY_HAVE_STOPPED, CellFinding.UNHEALTHY_BEFORE)
 
     @property

@@ -76,10 +76,11 @@ class Probe(SpecModel):
         "all three.",
     ] = field(default_factory=lambda: ["before", "chaos", "after"])
     from_: Annotated[
-        SourceNodes,
+        SourceNodes | None,
         "The nodes that run the probe: one (the default; another node takes over if that one is lost), targets, "
-        "{names} or {selector}. For a `service` probe, the default is targets.",
-    ] = field(default="one", name="from")
+        "{names} or {selector}. For a `service` probe, the default is targets. An `http` or `tcp` probe of a loopback "
+        "address runs where the `service` probe does, or else on the targets.",
+    ] = field(default=None, name="from")
     interval_seconds: Annotated[
         Annotated[float, Meta(ge=0.1, le=3600)] | None,
         "How often the probe runs, in seconds, 0.1 to 3600. If omitted, it runs once a second, and an `http` probe "

@@ -14,7 +14,7 @@ milliseconds since the Unix epoch.
 - `nodes` defines the entries of the cluster's registry.
 - `schedules` defines the experiments that start automatically, and the freezes (periods in which no experiment may
   start).
-- `cells` has the latest results of the cells of the dependency matrix.
+- `cells` has the latest results of the cells of the dependency matrix, and `damage` what a task has left broken.
 - `probe_counts` has the counters of a probe's results.
 - `execution` is the part of the state from which tasks are evaluated.
 - `progress` derives a task's progress from its runs, and `run_reasons` lists why a run can end early.

@@ -16,6 +16,7 @@ from raftchaos.experiments.reasons.assertions import AssertionReason
 from raftchaos.experiments.reasons.execution import Reach
 from raftchaos.experiments.reasons.service import ServiceFinding
 from raftchaos.experiments.reasons.steady_state import Confounder, SteadyStateReason
+from raftchaos.experiments.state.damage import TaskDamage
 from raftchaos.experiments.state.dependency_calls import StoredDependencyCalls
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
 
@@ -107,3 +108,5 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     """The judged requests that a fault missed or may have missed. None if there are none, or nothing was measured."""
     service_finding: ServiceFinding | None = None
     """The worst finding of the task's `service` probes, or None if it has none."""
+    damage: TaskDamage = ()
+    """What the services of those probes still lacked at the end. A finished task's summary leaves it out."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct, field
 
 from raftchaos.common.runs import RunId
+from raftchaos.experiments.state.damage import DamageKey, StoredDamage
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.runs import Run, UnrevertedRun
 from raftchaos.experiments.state.tasks import Task
@@ -25,6 +26,8 @@ class ExecutionState(Struct, frozen=True):
     """
     unreverted_runs: dict[RunId, UnrevertedRun] = field(default_factory=dict)
     """The runs that have ended without a confirmed revert, including those of finished tasks and of removed nodes."""
+    damage: dict[DamageKey, StoredDamage] = field(default_factory=dict)
+    """What finished tasks have left broken, and no later one has found repaired. Its size is limited."""
 
     def fault_types_of(self, run: RunId) -> tuple[str, ...]:
         """Return the types of the faults of a run of an unfinished task."""

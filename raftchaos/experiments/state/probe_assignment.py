@@ -9,9 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from msgspec.structs import replace
+
 from raftchaos.common import limits
+from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.experiments.state.nodes import Node, NodeStatus
+from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.targeting import matches
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.probes.spec.resolved import SourcePolicy
@@ -39,6 +43,23 @@ class ProbeAssignmentCache:
         ]
         self._by_task[task.id] = (task.targets, assignments)
         return assignments
+
+
+def place_loopback_probes(experiment: ResolvedOrchestration, nodes: Mapping[str, Node]) -> ResolvedOrchestration:
+    """Return an experiment, as it is submitted, whose probes of loopback addresses run on the hosts of its targets.
+
+    A `service` probe may say that the service runs elsewhere, as when the targets are the hosts of its dependency.
+    If the peers reach each other over loopback, such an address means the same to all, and one node is enough.
+    """
+    if not any(probe.calls_loopback for probe in experiment.steady_state):
+        return experiment
+    hosts = (parse_address(node.raft_address)[0] for node in nodes.values() if node.raft_address)
+    service_nodes = (probe.source_nodes for probe in experiment.steady_state if probe.watched_service)
+    placement = SourcePolicy.ONE if all(map(is_loopback, hosts)) else next(service_nodes, SourcePolicy.TARGETS)
+    probes = tuple(
+        replace(probe, source_nodes=placement) if probe.calls_loopback else probe for probe in experiment.steady_state
+    )
+    return replace(experiment, steady_state=probes)
 
 
 def assigned_nodes(

@@ -165,6 +165,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """The nodes that ran all `services` at submission, among which the targets are chosen. None if it names none."""
     cell: CellDefinition | None = None
     """The cell of the dependency matrix that gets the result, if any."""
+    repaired_services: tuple[str, ...] = ()
+    """The services that work as intended, by the word of the submitter, whatever earlier tasks have left broken."""
     secrets: Mapping[str, str | None] = field(default_factory=dict)
     """The secret values that were inserted into the experiment, by the name of their environment variable.
 
@@ -240,7 +242,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
         written = self if self.service_nodes is None else replace(self, service_nodes=None)
         if self.targets_pods:
             written = replace(written, steps=tuple(step.as_written() for step in self.steps))
-        if self.names_objectives or any(probe.preferred_nodes for probe in self.steady_state):
+        if self.names_objectives or any(probe.preferred_nodes or probe.calls_loopback for probe in self.steady_state):
             written = replace(written, steady_state=tuple(probe.as_written() for probe in self.steady_state))
         return hashlib.sha256(_with_stable_headers(written.packed)).hexdigest()
 

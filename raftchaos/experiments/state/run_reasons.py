@@ -14,7 +14,7 @@ from typing import Final
 
 from raftchaos.experiments.state import statuses
 from raftchaos.experiments.state.statuses import InterruptReason, ReasonCategory
-from raftchaos.faults.results.early_end_reasons import TARGET_REPLACED
+from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME, TARGET_REPLACED
 
 PAUSED: Final = str(InterruptReason.PAUSE)
 """The task was paused."""
@@ -75,6 +75,9 @@ RESUMABLE: Final = frozenset({PAUSED, TARGET_REPLACED})
 
 LATE_START: Final = frozenset({FIRST_ATTEMPT_LATE, OTHER_NODE_LATE})
 """If a run ends for one of these reasons, a new run may repeat it in full, whatever the step's `retries` says."""
+
+LATE: Final = LATE_START | {NOT_ACTIVE_IN_TIME}
+"""If a run ends for one of these reasons, its faults may have acted for any part of the time since its grant."""
 
 _BY_CATEGORY: Final[dict[ReasonCategory | None, str]] = {
     ReasonCategory.DEADLINE: DEADLINE_PASSED,

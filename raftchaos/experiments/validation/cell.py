@@ -22,6 +22,8 @@ ACCEPTED_ANNOTATION: Final = "raftchaos.io/accepted"
 RUN_ANNOTATION: Final = "raftchaos.io/run-started-ms"
 DIGEST_ANNOTATION: Final = "raftchaos.io/source-digest"
 """`raftchaos run` adds this and the previous annotation to what it submits. See `CellDefinition`."""
+REPAIRED_ANNOTATION: Final = "raftchaos.io/repaired"
+"""The names of `raftchaos run --repaired`, one on each line."""
 
 _TEXT_ANNOTATIONS: Final = (SERVICE_ANNOTATION, DEPENDENCY_ANNOTATION, ACCEPTED_ANNOTATION, DIGEST_ANNOTATION)
 _MILLISECONDS: Final = re.compile(r"[0-9]{1,14}")

@@ -47,7 +47,7 @@ from raftchaos.experiments.spec.steps import UnconditionalStep, iter_spec_entrie
 from raftchaos.experiments.spec.variables import environment_values, render_document, variable_values
 from raftchaos.experiments.state.resolved import OnNoTargets, ResolvedOrchestration, seed_of_name
 from raftchaos.experiments.state.statuses import CoordinationMode
-from raftchaos.experiments.validation.cell import resolve_cell
+from raftchaos.experiments.validation.cell import REPAIRED_ANNOTATION, resolve_cell
 from raftchaos.experiments.validation.default_pods import (
     default_pod_rule,
     expand_step_with_default,
@@ -331,6 +331,8 @@ def _resolve_experiment(
     annotations_context = ValidationContext(document.origin, (*document.prefix, "metadata", "annotations"), problems)
     if cell := resolve_cell(annotations_context, document.model.metadata.annotations):
         resolved = replace(resolved, cell=cell)
+    if repaired := document.model.metadata.annotations.get(REPAIRED_ANNOTATION):
+        resolved = replace(resolved, repaired_services=tuple(repaired.splitlines()))
     return None if len(problems.recorded) > initial_problem_count else resolved
 
 

@@ -14,7 +14,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
+from urllib.parse import urlsplit
 
+from raftchaos.common.network.address import is_loopback
 from raftchaos.common.schema.errors import format_value
 from raftchaos.common.schema.validator import parse_model
 from raftchaos.common.schema.violations import FieldConflict, UnknownReference
@@ -107,7 +109,8 @@ def resolve_probe(
         parameters=arguments["parameters"],
         expect=arguments["expect"],
         during=tuple(phase for phase in ProbePhase if phase in model.during),
-        source_nodes=resolve_source_nodes(model.from_),
+        source_nodes=resolve_source_nodes(model.from_ or "one"),
+        calls_loopback=model.from_ is None and _has_loopback_address(model.type, parameters),
         timeout_seconds=_BASELINE_TIMEOUT_SECONDS if model.timeout_seconds == "baseline" else model.timeout_seconds,
         derives_timeout=model.timeout_seconds == "baseline",
         interval_seconds=model.interval_seconds or _DEFAULT_INTERVAL_SECONDS,
@@ -118,6 +121,12 @@ def resolve_probe(
         success_threshold=model.success_threshold,
         objective=model.objective,
     )
+
+
+def _has_loopback_address(probe_type_name: str, parameters: Mapping[str, Any]) -> bool:
+    """Return whether a probe calls the service at an address that means something else on each host."""
+    url = {"http": parameters.get("url"), "tcp": f"//{parameters.get('address')}"}.get(probe_type_name)
+    return url is not None and is_loopback(urlsplit(url).hostname or "")
 
 
 def recovery_checks(load_names: Sequence[str], probes: Sequence[ResolvedProbe]) -> Iterator[ResolvedProbe]:

@@ -21,7 +21,9 @@ _LAST_PRIORITY: Final = 1_000
 _HEADER_BYTES: Final = 60
 """Enough for the headers of IPv6 and TCP. No more is copied of the instance's own calls."""
 _REQUEST_LINE_BYTES: Final = 240
-"""Enough for the headers and the beginning of a path. No more is copied of what it exchanges with its clients."""
+"""Enough for the headers and the beginning of a path. No more is copied of what its clients send."""
+_RESPONSE_HEAD_BYTES: Final = 1_500
+"""Enough for the header fields of most answers, which say where the answer ends."""
 _MAX_EMPTY_SEGMENT_BYTES: Final = 100
 """A longer packet has data, even with IPv6 and all options of TCP."""
 _IS_EVENT: Final = "tcp flags & (syn | fin | rst | psh) != 0"
@@ -41,10 +43,8 @@ class WatchedSockets:
 def render_rules(table: str, sockets: WatchedSockets, log_group: int) -> str:
     """Return the `nft -f` script for a table that copies the segments of these sockets."""
     builder = NftScriptBuilder(table, "observer")
-    copy_start = f"log group {log_group} snaplen {_REQUEST_LINE_BYTES}"
-    # The first segment of a long request or answer has the line that matters, but no flag.
-    served_rules = [f"{_IS_EVENT} {copy_start} accept", f"meta length > {_MAX_EMPTY_SEGMENT_BYTES} {copy_start}"]
-    served = builder.add_chain("served", served_rules)
+    requested = builder.add_chain("requested", _client_rules(log_group, _REQUEST_LINE_BYTES))
+    served = builder.add_chain("served", _client_rules(log_group, _RESPONSE_HEAD_BYTES))
     called = builder.add_chain("called", [f"{_IS_EVENT} log group {log_group} snaplen {_HEADER_BYTES}"])
     # As for a fault, what crosses the loopback of a container or a pod stays within the service.
     leaves, enters = ('oifname != "lo" ', 'iifname != "lo" ') if sockets.owner is None else ("", "")
@@ -56,7 +56,7 @@ def render_rules(table: str, sockets: WatchedSockets, log_group: int) -> str:
         source = selection_rules.source_endpoint(version)
         destination = selection_rules.destination_endpoint(version)
         outgoing.append(f"{leaves}{source} {listeners} goto {served}")
-        incoming.append(f"{enters}{destination} {listeners} goto {served}")
+        incoming.append(f"{enters}{destination} {listeners} goto {requested}")
         # An incoming packet has no user, so the instance's connections are recorded as it sends.
         connections = selection_rules.connection_set(builder, version)
         connection = f"{connections} {{ {source} . {destination} }}"
@@ -68,6 +68,12 @@ def render_rules(table: str, sockets: WatchedSockets, log_group: int) -> str:
     builder.add_chain("output", outgoing, base_chain_spec("filter", "output", _FIRST_PRIORITY))
     builder.add_chain("input", incoming, base_chain_spec("filter", "input", _LAST_PRIORITY))
     return builder.render()
+
+
+def _client_rules(log_group: int, copied_bytes: int) -> list[str]:
+    copy_start = f"log group {log_group} snaplen {copied_bytes}"
+    # The first segment of a long request or answer has the line that matters, but no flag.
+    return [f"{_IS_EVENT} {copy_start} accept", f"meta length > {_MAX_EMPTY_SEGMENT_BYTES} {copy_start}"]
 
 
 def _own_packet_conditions(builder: NftScriptBuilder, owner: SocketOwner | None) -> list[str]:

@@ -9,7 +9,8 @@ to this node with the runs that are in progress here, and injects or reverts fau
   runs. `start_throttle` avoids asking to start a run when the cluster would refuse. `registration` adds the node to the
   cluster's node registry, `lease_renewer` renews the lease, and `halts` handles emergency stops. `sample_reporter`
   sends the results of health checks to the leader, and `call_timing` adds when requests and calls took place.
-  `service_baselines` passes the records from before a task's faults on to the next task. `hooks` performs the HTTP
+  `service_baselines` passes the records from before a task's faults on to the next task, and `refused_calls` adds the
+  proxies' refusals to them. `hooks` performs the HTTP
   requests and commands that a task triggers. `proxy_config` and `proxy_manager` maintain the node's proxies, and
   `temporary_proxies` those of programs whose connections are captured.
 - On the leader only: `leader` grants leases and advances the tasks, for which `term_planner` computes in threads.

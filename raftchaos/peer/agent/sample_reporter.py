@@ -48,6 +48,7 @@ from raftchaos.faults.observation.instances import Observation
 from raftchaos.faults.selection.model import Selection
 from raftchaos.peer.agent.call_timing import CallTimingSampler
 from raftchaos.peer.agent.context import PeerContext
+from raftchaos.peer.agent.refused_calls import RefusedCalls
 from raftchaos.peer.agent.service_baselines import ServiceBaselines, WatchingProbe
 from raftchaos.peer.agent.wakeups import wait_for_event
 from raftchaos.probes.catalog import health, service, traffic
@@ -212,6 +213,7 @@ class SampleReporter:
         self._probe_sources: dict[str, tuple[str, ProbeSource]] = {}
         self._service_probes: dict[str, WatchingProbe] = {}
         self._service_baselines = ServiceBaselines()
+        self._refused_calls = RefusedCalls(peer.name)
         self._traffic_probes: dict[tuple[str, int], TrafficProbe] = {}
         self._health_thresholds: dict[tuple[str, int], float] = {}
         self._last_health_reading_number = 0
@@ -233,6 +235,8 @@ class SampleReporter:
             return
         # Traffic recorded before this task is not a valid baseline for the next.
         self._baseline_buckets.clear()
+        watching_probes = ((key, self._probe_sources[key][0]) for key in self._service_probes)
+        self._refused_calls.on_bucket(self._peer.state, bucket, watching_probes)
         client_sample = sample_from_bucket(now_ms, bucket, _ALL_TRAFFIC_PROBE)
         open_connections = BucketArrivals.decode(bucket).open_connections
         # The task ID is empty because proxy traffic belongs to no particular task.
@@ -345,6 +349,7 @@ class SampleReporter:
         if isinstance(result, ServiceNotObservable):
             self._add(*self._probe_sources[key], ProbeSample(now_ms, ((0, 0),), result))
             return
+        result = self._refused_calls.add_to(result, key)
         records = (*self._service_baselines.add(self._service_probes[key], result, now_ms), result)
         # Earlier records get the seconds just before this one, since a gap would look like a pause in the work.
         for age_seconds, record in zip(reversed(range(len(records))), records, strict=True):

@@ -17,6 +17,7 @@ from raftchaos.cluster.planning.objective_probes import resolve_objectives
 from raftchaos.cluster.state_machine.commands import FireSchedule
 from raftchaos.common.errors import ApiServerFailed, RaftchaosError
 from raftchaos.experiments.spec.cron import latest_due_ms, next_due_ms
+from raftchaos.experiments.state.probe_assignment import place_loopback_probes
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.schedules import Schedule, ScheduleTiming
 from raftchaos.experiments.state.targeting import select_nodes
@@ -112,7 +113,8 @@ class Scheduler:
         orchestration = None
         try:
             if not skip_reason:
-                with_objectives = resolve_objectives(schedule.orchestration, self._peer.state, now_ms)
+                placed = place_loopback_probes(schedule.orchestration, self._peer.state.nodes)
+                with_objectives = resolve_objectives(placed, self._peer.state, now_ms)
                 orchestration = await self._resolve_pods(with_objectives)
         # The Kubernetes API server may be restarting, so retry until the deadline.
         except ApiServerFailed as error:

@@ -25,6 +25,8 @@ MAX_PROCESS_EVENTS: Final = 16
 
 HANDSHAKE_MS: Final = 1000
 """For how long after a connection was opened its messages may be a handshake or a login, rather than work."""
+PROMPT_CALL_MS: Final = 50
+"""The time after its arrival in which a request that needs the dependency usually calls it."""
 MAX_BASELINE_SECONDS: Final = 50
 """The most records from before the first fault with which an instance is compared."""
 LASTING_PROCESS_MS: Final = 3000
@@ -57,7 +59,10 @@ class RouteActivity(Record, frozen=True, array_like=True, gc=False):
     server_errors: Count = 0
     """The number of answers with a status of 500 or more."""
     cut_off: Count = 0
-    """The number of requests whose connection the service closed or reset without an answer."""
+    """The number of requests whose connection the service closed or reset without an answer, or in the middle of one.
+
+    An answer that breaks off in a later second than that of its status line has already been counted as `good` too.
+    """
     abandoned: Count = 0
     """The number of requests whose client left before an answer came."""
     with_calls: Count = 0
@@ -73,6 +78,10 @@ class RouteActivity(Record, frozen=True, array_like=True, gc=False):
     """The age of the oldest of them."""
     declined: Count = 0
     """How many of the `good` answers were client errors or HTTP redirects, such as 404, or one to a login page."""
+    with_prompt_calls: Count = 0
+    """For how many of `with_calls` the first call came within `PROMPT_CALL_MS`. Waiting for a thread delays it."""
+    unverified: Count = 0
+    """The number of `good` answers whose connection has ended, and that were not seen to be complete."""
 
     @property
     def ended(self) -> int:
@@ -125,6 +134,13 @@ class LinkActivity(Record, frozen=True, array_like=True, gc=False):
     """The longest time for which one of them has had sent data that the other end has not acknowledged."""
     is_http: bool = False
     """For `LinkRole.CLIENTS`, whether the port speaks plain HTTP, so that its requests appear among the routes."""
+    longest_wait_ms: Count = 0
+    """The longest wait for a server that ended in this second, with a reply or by closing a new connection."""
+
+    @property
+    def calls(self) -> int:
+        """The number of sent messages and of attempts to connect."""
+        return self.attempts + sum(counts.first_half + counts.second_half for counts in self.messages if counts.is_sent)
 
 
 class ProcessEvent(Record, frozen=True, array_like=True, gc=False):
@@ -163,3 +179,7 @@ class ServiceActivity(Record, frozen=True, array_like=True, gc=False):
     """The messages to the dependency, and the attempts to connect to it, while no HTTP request was unanswered."""
     is_from_earlier_task: bool = False
     """Whether this record is from the baseline of the preceding task. Its sample then has a made-up time."""
+    refused_calls: Count = 0
+    """The number of calls that a proxy has refused for the task since the previous record."""
+    accepted_calls: Count = 0
+    """The number of other calls through that proxy."""

@@ -17,6 +17,7 @@ from typing import Final
 
 from raftchaos.probes.results.service_activity import (
     HANDSHAKE_MS,
+    PROMPT_CALL_MS,
     LinkActivity,
     LinkRole,
     MessageCount,
@@ -25,6 +26,7 @@ from raftchaos.probes.results.service_activity import (
 )
 from raftchaos.probes.service.ipc import MAX_COUNTED_LINKS, ReportRequest, TrafficReport
 from raftchaos.probes.service.packets import ACK, FIN, PSH, RST, SYN, ConnectionKey, Segment
+from raftchaos.probes.service.responses import Completeness, Response
 from raftchaos.probes.service.routes import RouteNames
 
 _REQUEST_LINE: Final = re.compile(rb"(GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS) (?:https?://[^/ ]*)?(/[^ ?#;\r\n]*)")
@@ -34,10 +36,12 @@ _FIRST_REDIRECT: Final = b"300"
 _NOT_MODIFIED: Final = b"304"
 _FIRST_SERVER_ERROR: Final = b"500"
 _SWITCHING_PROTOCOLS: Final = b"101"
+_STATUSES_WITHOUT_BODY: Final = (_SWITCHING_PROTOCOLS, b"204", _NOT_MODIFIED)
 _HALF_CLOSE_SECONDS: Final = 0.1
 """A client that ends its stream this soon after its request may still be waiting for the answer."""
 
 _HANDSHAKE_SECONDS: Final = HANDSHAKE_MS / 1000
+_PROMPT_CALL_SECONDS: Final = PROMPT_CALL_MS / 1000
 _HALF_SECOND: Final = 0.5
 _SEQUENCE_MASK: Final = 2**32 - 1
 _HALF_SEQUENCE_SPACE: Final = 2**31
@@ -67,6 +71,7 @@ class _Link:
     is_http: bool = False
     attempts: int = 0
     refused: int = 0
+    longest_wait_seconds: float = 0.0
     messages: defaultdict[tuple[bool, int, bool], list[int]] = field(
         default_factory=lambda: defaultdict(lambda: [0, 0])
     )
@@ -79,6 +84,8 @@ class _Request:
     began_at: float
     calls_before: int
     """The number of calls to the dependency that the service had made when the request arrived."""
+    is_head: bool
+    has_prompt_call: bool = False
 
 
 @dataclass(slots=True)
@@ -87,8 +94,20 @@ class _Route:
 
     endings: Counter[_Ending] = field(default_factory=Counter)
     with_calls: int = 0
+    with_prompt_calls: int = 0
+    unverified: int = 0
     total_seconds: float = 0.0
     slowest_seconds: float = 0.0
+
+
+@dataclass(slots=True)
+class _Answer:
+    """An answer that was counted as good at its status line, and that may still break off."""
+
+    route: str
+    ending: _Ending
+    counted_in: _Route
+    response: Response = field(default_factory=Response)
 
 
 @dataclass(slots=True)
@@ -110,6 +129,10 @@ class _Connection:
     """The sequence number of the SYN, by which its retransmissions are recognized."""
     is_established: bool = True
     may_carry_requests: bool = False
+    answer: _Answer | None = None
+    """The latest answer to a client, until the next request shows that it was complete."""
+    waiting_since: float | None = None
+    """The time of the first message to a server that has sent nothing since."""
     sent: _Stream = field(default_factory=_Stream)
     received: _Stream = field(default_factory=_Stream)
 
@@ -145,7 +168,10 @@ class TrafficCounter:
                 # The connection is older than the observation.
                 connection = self._open(key, is_accepted=self._seems_accepted(key), handshake_ends_at=now)
             stream = connection.sent if is_sent else connection.received
-            if size and not flags & RST and _advance(stream, sequence, size):
+            # The sequence number of a FIN also accounts for the segments before it that were not copied.
+            has_data = size or (flags & FIN and connection.answer is not None and is_sent)
+            new_bytes = _advance(stream, sequence, size) if has_data and not flags & RST else 0
+            if new_bytes and size:
                 connection.is_established = True
                 if flags & (PSH | FIN):
                     kind = (is_sent, _cached_size_class(stream.message_bytes), now < connection.handshake_ends_at)
@@ -153,8 +179,10 @@ class TrafficCounter:
                     stream.message_bytes = 0
                 if connection.may_carry_requests:
                     self._on_http_data(key, connection, is_sent, data, now)
-                elif is_sent and connection.link is self._dependency_link:
-                    self._count_call()
+                elif connection.link.role is not LinkRole.CLIENTS:
+                    self._on_call_data(connection, is_sent, now)
+            if new_bytes and is_sent and connection.answer is not None:
+                connection.answer.response.add(new_bytes, size, data)
             if flags & (FIN | RST):
                 stream.has_ended = True
                 self._on_close(key, connection, is_sent, bool(flags & RST), now)
@@ -189,10 +217,25 @@ class TrafficCounter:
                     connection.link = self._link_of(key, is_accepted=False)
         return report
 
-    def _count_call(self) -> None:
+    # ---- Calls
+
+    def _on_call_data(self, connection: _Connection, is_sent: bool, now: float) -> None:
+        if not is_sent:
+            _end_wait(connection, now)
+            return
+        if connection.waiting_since is None:
+            connection.waiting_since = now
+        if connection.link is self._dependency_link:
+            self._count_call(now)
+
+    def _count_call(self, now: float) -> None:
         self._call_count += 1
         if not self._pending:
             self._background_calls += 1
+        for request in reversed(self._pending.values()):
+            if request.has_prompt_call or now - request.began_at > _PROMPT_CALL_SECONDS:
+                break
+            request.has_prompt_call = True
 
     # ---- Connections
 
@@ -216,7 +259,7 @@ class TrafficCounter:
             connection.is_established = False
             connection.link.attempts += 1
             if connection.link is self._dependency_link:
-                self._count_call()
+                self._count_call(now)
         connection.handshake_ends_at = now + _HANDSHAKE_SECONDS
         stream = connection.sent if is_sent else connection.received
         stream.next_sequence = (sequence + 1) & _SEQUENCE_MASK
@@ -225,6 +268,12 @@ class TrafficCounter:
         is_from_server = is_sent == (connection.link.role is LinkRole.CLIENTS)
         if is_reset and is_from_server and not connection.is_established:
             connection.link.refused += 1
+        # An older connection may be dead, but a server that has just accepted one is slow if it does not reply.
+        if is_sent and connection.waiting_since is not None and connection.waiting_since < connection.handshake_ends_at:
+            _end_wait(connection, now)
+        if connection.answer is not None:
+            self._end_answer(connection.answer, by_service=is_sent, is_reset=is_reset)
+            connection.answer = None
         if (request := self._pending.get(key)) is not None:
             if is_sent:
                 self._end_request(key, _Ending.ABANDONED if connection.received.has_ended else _Ending.CUT_OFF, now)
@@ -277,13 +326,18 @@ class TrafficCounter:
         if key not in self._pending:
             if not is_sent and (request_line := _REQUEST_LINE.match(data)):
                 route = self._route_names.name(request_line[1], request_line[2])
-                self._pending[key] = _Request(route, now, self._call_count)
+                self._pending[key] = _Request(route, now, self._call_count, is_head=request_line[1] == b"HEAD")
+                connection.answer = None
         elif is_sent:
             if status_line := _STATUS_LINE.match(data):
                 status = status_line[1]
                 connection.link.is_http = True
                 connection.may_carry_requests = status != _SWITCHING_PROTOCOLS
-                self._end_request(key, _ending_of(status), now)
+                request = self._pending[key]
+                ending = _ending_of(status)
+                self._end_request(key, ending, now)
+                if not (request.is_head or status in _STATUSES_WITHOUT_BODY or ending is _Ending.SERVER_ERROR):
+                    connection.answer = _Answer(request.route, ending, self._routes[request.route])
             elif not connection.link.is_http and not b"HTTP/1.".startswith(data[: len(b"HTTP/1.")]):
                 # Another protocol has a command that looks like a request, as Redis has in `GET /key`.
                 connection.may_carry_requests = False
@@ -298,6 +352,17 @@ class TrafficCounter:
         route.slowest_seconds = max(route.slowest_seconds, seconds)
         if self._call_count != request.calls_before:
             route.with_calls += 1
+        if request.has_prompt_call:
+            route.with_prompt_calls += 1
+
+    def _end_answer(self, answer: _Answer, *, by_service: bool, is_reset: bool) -> None:
+        """Check an answer whose connection ends. A client that leaves has either got all of it, or lost interest."""
+        completeness = answer.response.completeness(is_reset=is_reset)
+        if by_service and completeness is Completeness.BROKEN_OFF:
+            answer.counted_in.endings[answer.ending] -= 1  # This has no effect if that second has been reported.
+            self._routes[answer.route].endings[_Ending.CUT_OFF] += 1
+        elif completeness is (Completeness.UNKNOWN if by_service else Completeness.BROKEN_OFF):
+            self._routes[answer.route].unverified += 1
 
     # ---- Reports
 
@@ -321,6 +386,8 @@ class TrafficCounter:
                     pending=len(ages_by_route[name]),
                     oldest_pending_ms=round(1000 * max(ages_by_route[name], default=0.0)),
                     declined=route.endings[_Ending.DECLINED],
+                    with_prompt_calls=route.with_prompt_calls,
+                    unverified=route.unverified,
                 )
             )
         self._routes.clear()
@@ -330,7 +397,7 @@ class TrafficCounter:
         activities = []
         free_slots = _MAX_MESSAGE_KINDS
         for link in self._links.values():
-            if not (link.messages or link.attempts or link.refused or link.is_http):
+            if not (link.messages or link.attempts or link.refused or link.is_http or link.longest_wait_seconds):
                 continue
             messages = []
             for (is_sent, class_number, in_handshake), (first_half, second_half) in sorted(link.messages.items()):
@@ -347,11 +414,13 @@ class TrafficCounter:
                     attempts=link.attempts,
                     refused=link.refused,
                     is_http=link.is_http,
+                    longest_wait_ms=round(1000 * link.longest_wait_seconds),
                 )
             )
             link.messages.clear()
             link.attempts = 0
             link.refused = 0
+            link.longest_wait_seconds = 0.0
         return tuple(activities)
 
 
@@ -361,12 +430,19 @@ def _ending_of(status: bytes) -> _Ending:
     return _Ending.DECLINED if status < _FIRST_SERVER_ERROR else _Ending.SERVER_ERROR
 
 
-def _advance(stream: _Stream, sequence: int, size: int) -> bool:
-    """Add a segment's data to a stream, and return whether any of it is new."""
+def _end_wait(connection: _Connection, now: float) -> None:
+    if connection.waiting_since is not None:
+        link = connection.link
+        link.longest_wait_seconds = max(link.longest_wait_seconds, now - connection.waiting_since)
+        connection.waiting_since = None
+
+
+def _advance(stream: _Stream, sequence: int, size: int) -> int:
+    """Add a segment's data to a stream, and return by how many bytes the stream has grown."""
     end = (sequence + size) & _SEQUENCE_MASK
     new_bytes = size if stream.next_sequence is None else (end - stream.next_sequence) & _SEQUENCE_MASK
     if not 0 < new_bytes < _HALF_SEQUENCE_SPACE:
-        return False
+        return 0
     stream.next_sequence = end
     stream.message_bytes += new_bytes
-    return True
+    return new_bytes

@@ -78,6 +78,8 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     """The objective from which a `prometheus` probe gets its parameters and its limits when the task is submitted."""
     preferred_nodes: tuple[BoundedName, ...] = ()
     """The nodes that could query that objective then, or that ran the service of a `service` probe."""
+    calls_loopback: bool = False
+    """Whether the probe has a loopback address and no `from`, so that it gets its nodes when the task is submitted."""
 
     def __post_init__(self) -> None:
         if not (
@@ -86,11 +88,19 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
             raise ValueError("the parameters are not plain data, or are nested too deeply")
 
     def as_written(self) -> ResolvedProbe:
-        """Return the probe without what it has got from its objective, and without its preferred nodes."""
+        """Return the probe without what it has got from its objective, and without the nodes that it was given."""
+        if self.calls_loopback:
+            return replace(self, source_nodes=SourcePolicy.ONE, calls_loopback=False)
         if self.objective is None:
             return replace(self, preferred_nodes=())
         expect = {key: value for key, value in self.expect.items() if key not in ("above", "below")}
         return replace(self, parameters={}, expect=expect, preferred_nodes=())
+
+    @property
+    def watched_service(self) -> str | None:
+        """The service of a `service` probe, or None for any other type."""
+        service: str | None = self.parameters.get("service") if self.type == "service" else None
+        return service
 
     @property
     def watched_dependency(self) -> str | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 PROXY_TARGET_PREFIX = "proxy:"
@@ -21,3 +22,8 @@ ROOM_LEFT_COUNTER: Final = "room_left"
 
 RESTARTS_COUNTER: Final = "restarts"
 """The number of container restarts in a run's pods. It is stored in the `Effect` of the run's first fault."""
+
+
+def proxies_among(targets: Iterable[str]) -> list[str]:
+    """Return the names of the proxies among the targets of a run."""
+    return [target.removeprefix(PROXY_TARGET_PREFIX) for target in targets if target.startswith(PROXY_TARGET_PREFIX)]

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cli.commands.run import run_exit_code
-from raftchaos.cli.matrix_run import MatrixRun
+from raftchaos.cli.matrix_run import MatrixRun, with_repaired
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.execution import DependencyStayedDown, NoOpenConnection
@@ -20,7 +20,7 @@ from raftchaos.experiments.results.dependency_matrix import CellOutcome, CellPos
 from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
-from raftchaos.experiments.validation.loader import Document, load_files, resolve
+from raftchaos.experiments.validation.loader import Document, load_files, parse_submission, resolve
 from raftchaos.peer.api.task_views import reason_view
 from raftchaos.probes.results.probe_failures import UnexpectedStatus
 from tests.support.report.dependency_reports import Check, database_report
@@ -48,6 +48,11 @@ def matrix_run(*experiments: Document) -> MatrixRun:
 def broken_report(name: str) -> TaskReport:
     report = database_report(UNAVAILABLE, UNAVAILABLE)
     return replace(report, task=replace(report.task, name=name))
+
+
+def test_repaired_services_reach_the_cluster() -> None:
+    marked = with_repaired(experiment("api-db-slow"), ["api", "shop/web"])
+    assert parse_submission(marked.source_data, "test").repaired_services == ("api", "shop/web")
 
 
 def test_callers_run_first_and_restarts_last() -> None:

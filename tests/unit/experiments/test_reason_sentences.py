@@ -340,6 +340,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         assertions.AuditStateLost("orders"),
         f"{UNVERIFIED_WRITES_TEXT}: a node that sent them was lost, along with its record of them",
     ),
+    (
+        assertions.JobsNotDone("orders", 7),
+        f"{UNVERIFIED_WRITES_TEXT}: 7 of these jobs are not done, and may still be waiting for the silent worker",
+    ),
     (execution.StepFailed("one", "", "notRun", "skipped"), "the step 'one' not run: skipped"),
     (
         execution.StepFailed("one", "n2", "lost", "nodeFailed", may_have_happened=True),

@@ -7,6 +7,7 @@ from ipaddress import ip_address
 
 import pytest
 from hypothesis import given, strategies
+from msgspec.structs import replace
 
 from raftchaos.common.network.moved_addresses import MOVED_NETWORKS
 from raftchaos.common.network.netlink_codec import encode_attribute, encode_message
@@ -114,7 +115,8 @@ def test_a_message_is_counted_once_however_it_is_split_or_repeated(wire: Wire) -
     call.sequences[False] += 4000  # segments that the rules do not copy
     call.receive(bytes(900))
     messages = (MessageCount(False, size_class(5000), second_half=1), MessageCount(True, size_class(10), first_half=1))
-    assert wire.report() == TrafficReport(links=(LinkActivity(LinkRole.DEPENDENCY, 0, messages),), background_calls=1)
+    link = LinkActivity(LinkRole.DEPENDENCY, 0, messages, longest_wait_ms=600)
+    assert wire.report() == TrafficReport(links=(link,), background_calls=1)
     assert wire.report() == TrafficReport()
 
 
@@ -165,7 +167,94 @@ def test_a_request_is_pending_until_its_final_answer(wire: Wire) -> None:
     client.receive(REQUEST)
     client.send(b"HTTP/1.1 404 Not Found\r\n\r\n")
     expected = RouteActivity(ROUTE, good=1, server_errors=1, with_calls=1, total_ms=1000, slowest_ms=1000, declined=1)
-    assert wire.report().routes == (expected,)
+    assert wire.report().routes == (replace(expected, with_prompt_calls=1),)
+
+
+def test_a_call_is_prompt_only_for_the_request_that_has_just_arrived(wire: Wire) -> None:
+    client = wire.client()
+    client.receive(REQUEST)
+    wire.now = 0.5
+    wire.older_call().send(bytes(10))
+    client.send(b"HTTP/1.1 204 No Content\r\n\r\n")
+    (route,) = wire.report().routes
+    assert (route.with_calls, route.with_prompt_calls) == (1, 0)
+
+
+@pytest.mark.parametrize(("is_new", "wait_ms"), [(True, 3000), (False, 0)])
+def test_a_timeout_shows_a_slow_server_only_on_a_new_connection(wire: Wire, is_new: bool, wait_ms: int) -> None:
+    call = wire.older_call()
+    if is_new:
+        call.send(flags=SYN)
+        call.receive(flags=SYN | ACK)
+    call.send(bytes(10))
+    wire.now = 3.0
+    call.send(flags=FIN | ACK)
+    assert wire.report().links[0].longest_wait_ms == wait_ms
+
+
+WITH_LENGTH = b"HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\n"
+CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+GOOD = (1, 0, 0)
+BROKEN = (0, 1, 0)
+UNVERIFIED = (1, 0, 1)
+ANSWERS = {
+    "whole": ([WITH_LENGTH + b"01234", b"56789"], GOOD),
+    "short": ([WITH_LENGTH, b"01234"], BROKEN),
+    "short, with a head in pieces": ([WITH_LENGTH[:17], WITH_LENGTH[17:], b"01234"], BROKEN),
+    "whole, with an end that was not copied": ([WITH_LENGTH, 10], GOOD),
+    "all chunks": ([CHUNKED, b"2\r\nok\r\n0\r\n", b"\r\n"], GOOD),
+    "no last chunk": ([CHUNKED, b"2\r\nok\r\n"], BROKEN),
+    "no chunk": ([CHUNKED], BROKEN),
+    "trailers": ([CHUNKED, b"0\r\nStatus: ok\r\n\r\n"], UNVERIFIED),
+    "chunks that were not copied": ([CHUNKED, 5000], UNVERIFIED),
+    "a head that was not copied": ([WITH_LENGTH[:17], 5000], UNVERIFIED),
+    "ended by its connection": ([b"HTTP/1.0 200 OK\r\n\r\nok"], GOOD),
+    "not modified": ([WITH_LENGTH.replace(b"200", b"304")], GOOD),
+}
+
+
+def counts(wire: Wire) -> tuple[int, int, int]:
+    (route,) = wire.report().routes
+    return route.good, route.cut_off, route.unverified
+
+
+@pytest.mark.parametrize("name", ANSWERS)
+def test_an_answer_that_breaks_off_is_an_error(wire: Wire, name: str) -> None:
+    parts, expected = ANSWERS[name]
+    client = wire.client()
+    client.receive(REQUEST)
+    for part in parts:
+        if isinstance(part, int):
+            client.sequences[True] += part
+        else:
+            client.send(part)
+    client.send(flags=FIN | ACK)
+    assert counts(wire) == expected
+
+
+def test_the_answer_to_head_has_no_body(wire: Wire) -> None:
+    client = wire.client()
+    client.receive(REQUEST.replace(b"GET", b"HEAD"))
+    client.send(WITH_LENGTH, PSH | FIN | ACK)
+    assert counts(wire) == GOOD
+
+
+def test_a_client_that_leaves_a_download_causes_no_error(wire: Wire) -> None:
+    client = wire.client()
+    client.receive(REQUEST)
+    client.send(WITH_LENGTH)
+    client.receive(flags=FIN | ACK)
+    client.send(flags=FIN | ACK)
+    assert counts(wire) == UNVERIFIED
+
+
+def test_an_answer_may_break_off_after_it_was_reported(wire: Wire) -> None:
+    client = wire.client()
+    client.receive(REQUEST)
+    client.send(WITH_LENGTH)
+    assert counts(wire) == GOOD
+    client.send(flags=RST)
+    assert counts(wire) == BROKEN
 
 
 @pytest.mark.parametrize(("status", "declined"), [(204, 0), (302, 1), (304, 0), (429, 1)])

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands, results, task_summary
-from raftchaos.cluster.state_machine.apply import cells, transitions
+from raftchaos.cluster.state_machine.apply import cells, damage, transitions
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.cluster.state_machine.state import ClusterState
@@ -88,6 +88,7 @@ def submit_task(
     elif overlap_refusal := cells.check_overlap(transaction, orchestration):
         return overlap_refusal
     transaction.tasks.put(task.id, task)
+    damage.forget_repaired(transaction, orchestration)
     data = {
         "name": orchestration.name,
         "mode": str(orchestration.mode),
@@ -417,6 +418,7 @@ def finish_task(transaction: Transaction, command: commands.FinishTask) -> Comma
     )
     if summary.id != task.id or is_too_large:
         return results.refuse(results.USAGE, f"the summary is too large, or is not that of the task {task.id}")
+    damage.note_damage(transaction, task, command.damage)
     finish(transaction, summary)
     return results.ok(task=task.id, status=str(summary.status))
 

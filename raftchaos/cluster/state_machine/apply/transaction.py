@@ -23,6 +23,7 @@ from raftchaos.common.identity.callers import Caller
 from raftchaos.common.records.record import to_plain
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.state.cells import CellKey, StoredCell
+from raftchaos.experiments.state.damage import DamageKey, StoredDamage
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.runs import Run, UnrevertedRun
 from raftchaos.experiments.state.schedules import Freeze, Schedule
@@ -116,6 +117,7 @@ class Transaction:
     objectives: CopyOnWriteDict[str, StoredObjective]
     catalogs: CopyOnWriteDict[str, Catalog]
     cells: CopyOnWriteDict[CellKey, StoredCell]
+    damage: CopyOnWriteDict[DamageKey, StoredDamage]
 
     def __init__(self, base: ClusterState, context: EntryContext) -> None:
         self.base = base

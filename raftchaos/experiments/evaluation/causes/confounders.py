@@ -25,6 +25,7 @@ from raftchaos.common import limits
 from raftchaos.common.records.record import Count, unpack
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.reason import NameSample
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.evaluation.causes.confinement import confining_namespaces, could_reach
 from raftchaos.experiments.reasons.steady_state import (
     Confounder,
@@ -71,17 +72,18 @@ _AFTEREFFECT_MS: Final = 10_000
 
 
 def find_confounder(
-    state: ExecutionState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int
+    state: ExecutionState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int, *, may_lag: bool = True
 ) -> Confounder | None:
     """Return the first confounder between `since_ms` and `until_ms`, or None if none is known.
 
-    `runs` are the runs whose effect on the service is being evaluated.
+    `runs` are the runs whose effect on the service is being evaluated. `may_lag` says that the evidence may show an
+    effect only later, as a metric does. Otherwise, a task that had seen a recovery and passed explains nothing.
     """
     confounders: list[Confounder] = [
         *_interrupted_runs(runs, since_ms, until_ms),
         *_node_problems(state, task, runs, since_ms, until_ms),
         *filter(None, [find_kubelet_probes_hit(task, runs)]),
-        *_other_tasks(state, task, since_ms, until_ms),
+        *_other_tasks(state, task, since_ms, until_ms, may_lag),
     ]
     return confounders[0] if confounders else None
 
@@ -194,6 +196,7 @@ class _FinishedTaskFields(Struct, rename="camel"):
     """The fields of a finished task (see `cluster.state_machine.task_summary`) that are needed to find overlaps."""
 
     id: str
+    verdict: Verdict
     started_ms: Count
     ended_ms: Count
     recovery_started_ms: Count = 0
@@ -204,7 +207,9 @@ class _FinishedTaskFields(Struct, rename="camel"):
     confined_to: tuple[str, ...] = ()
 
 
-def _other_tasks(state: ExecutionState, task: Task, since_ms: int, until_ms: int) -> Iterator[Confounder]:
+def _other_tasks(
+    state: ExecutionState, task: Task, since_ms: int, until_ms: int, may_lag: bool
+) -> Iterator[Confounder]:
     """Yield a confounder if faults that could reach the task's service were active in the period or shortly before."""
     since_ms -= _AFTEREFFECT_MS
     unreverted_tasks = {record.id.task for record in state.unreverted_runs.values() if record.is_known_active}
@@ -215,6 +220,9 @@ def _other_tasks(state: ExecutionState, task: Task, since_ms: int, until_ms: int
         finished = unpack(data, _FinishedTaskFields)
         if finished.ended_ms < since_ms:
             break
+        has_recovered = finished.verdict is Verdict.PASSED and finished.recovery_started_ms > 0
+        if has_recovered and finished.ended_ms <= task.submitted_ms and not may_lag:
+            continue
         if (
             finished.services
             and finished.started_ms <= until_ms

@@ -9,14 +9,19 @@ failed in a second in which they are the majority of a route that usually has fe
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from itertools import dropwhile
 from math import exp
 from typing import Final, NamedTuple
 
 from raftchaos.experiments.evaluation.sequential_test import binomial_tail_bound
 from raftchaos.experiments.evaluation.service.records import SECOND_MS, Evidence, Recovery, Second, between, is_observed
 from raftchaos.experiments.reasons.service import ServiceCause
-from raftchaos.probes.results.service_activity import LinkRole, RouteActivity
+from raftchaos.experiments.state.damage import MAX_ROUTE_LENGTH, FailingRoute
+from raftchaos.probes.results.service_activity import OTHER_ROUTES, PROMPT_CALL_MS, LinkRole, RouteActivity
 
 HANG_MS: Final = 15_000
 """How long a request may wait for a silent dependency."""
@@ -33,7 +38,7 @@ _FREQUENT_SECONDS: Final = 4
 _ALLOWED_BAD_SHARE: Final = 0.05
 """The share of bad requests that proves nothing, since a short baseline may not show a service's usual errors."""
 _NOISE_SHARE: Final = 0.02
-"""The share of one second's requests that may be bad without interrupting a recovery."""
+"""The share of requests that may be bad without interrupting a recovery."""
 _MIN_BAD_REQUESTS: Final = 3
 _FAILURE_P_VALUE: Final = 0.001
 _DEGRADED_P_VALUE: Final = 0.2
@@ -51,6 +56,18 @@ _ROUTE_WAIT_MS: Final = 15_000
 """How long to wait for the next request of a route that is not known to be broken."""
 _RECENT_MS: Final = 30_000
 """The time at the end of a recovery whose requests show whether a route still fails."""
+_CLEAN_REQUESTS: Final = 60
+"""By the rule of three, this many good requests rule out that one in twenty still fails."""
+_LASTING_P_VALUE: Final = 0.02
+FLAWLESS_REQUESTS: Final = 200
+"""By the rule of three, a route with this many good requests in a row usually fails less often than `_NOISE_SHARE`."""
+_HEALTH_CHECK: Final = re.compile(r"/(health(z|check)?|read(y|yz|iness)|live(z|ness)?|status|ping|up)(/|$)")
+"""A route that may report the state of a dependency on purpose, without calling it."""
+_OVERLAP_P_VALUE: Final = 0.01
+_MAX_OVERLAP_SHARE: Final = 0.4
+"""A route with calls during more of its requests is never said to be unrelated, however busy the service is."""
+_CACHE_MISS_FACTOR: Final = 2
+"""A cache takes in nothing under a fault, so it may miss this many times as often as before."""
 
 
 class RouteBaseline(NamedTuple):
@@ -63,6 +80,8 @@ class RouteBaseline(NamedTuple):
     """The upper quartile of the longest times in each second."""
     is_frequent: bool = False
     is_rarely_declined: bool = False
+    good_streak: int = 0
+    """The number of requests since the latest failed one. It may reach back further than the other fields."""
 
     @property
     def worked(self) -> bool:
@@ -101,9 +120,18 @@ class _Tally(NamedTuple):
     def bad(self) -> int:
         return min(self.total, self.failed + self.late)
 
+    @property
+    def errors(self) -> int:
+        """The failed requests without the declined ones, whose share the clients decide."""
+        return self.failed - self.declined
 
-def learn_routes(baseline: Sequence[Second]) -> dict[str, RouteBaseline]:
-    """Return how each route behaved in these seconds."""
+
+def learn_routes(baseline: Sequence[Second], earlier: Sequence[Second] = ()) -> dict[str, RouteBaseline]:
+    """Return how each route behaved in these seconds. The `earlier` ones only lengthen a streak of good requests."""
+    streaks: Counter[str] = Counter()
+    for second in (*earlier, *baseline):
+        for route in second.activity.routes:
+            streaks[route.route] = 0 if route.server_errors or route.cut_off else streaks[route.route] + route.good
     activities: dict[str, list[RouteActivity]] = {}
     for second in baseline:
         for route in second.activity.routes:
@@ -124,6 +152,7 @@ def learn_routes(baseline: Sequence[Second]) -> dict[str, RouteBaseline]:
             usual_ms=usual_ms,
             is_frequent=is_frequent,
             is_rarely_declined=is_frequent and sum(route.declined for route in routes) < _RARELY_DECLINED_SHARE * total,
+            good_streak=streaks[name],
         )
     return baselines
 
@@ -224,6 +253,21 @@ def _idle_ms(second: Second) -> int:
     return max(0, SECOND_MS - sum(route.total_ms + route.oldest_pending_ms for route in second.activity.routes))
 
 
+def has_background_calls(seconds: Sequence[Second], at_least: float) -> bool:
+    """Return whether the time between the requests shows that other threads make this many calls in all."""
+    idle_share = sum(map(_idle_ms, seconds)) / (SECOND_MS * len(seconds))
+    calls = sum(second.activity.background_calls for second in seconds)
+    return idle_share >= _MIN_IDLE_SHARE and calls >= at_least * idle_share
+
+
+def is_repaired(defect: FailingRoute, seconds: Sequence[Second]) -> bool:
+    """Return whether a route that an earlier task has left failing has requests, and far fewer bad ones."""
+    usual = RouteBaseline(total=1, usual_ms=defect.usual_ms)
+    tallies = _tally_routes(seconds, {defect.route: usual}).get(defect.route, [])
+    total = sum(tally.total for tally in tallies)
+    return sum(tally.bad for tally in tallies) < defect.bad_share * total / 4
+
+
 # ---- Under the faults
 
 
@@ -247,11 +291,63 @@ def find_bad_answers(seconds: Sequence[Second], baselines: Baselines) -> Evidenc
 def find_outage(seconds: Sequence[Second], baselines: Baselines, tolerated_ms: int) -> Evidence | None:
     """Return the evidence that a route was bad for longer than tolerated, or None."""
     for name, tallies in _tally_routes(seconds, baselines).items():
-        bad_times_ms = [tally.end_ms for tally in tallies if tally.bad]
-        is_long = bool(bad_times_ms) and bad_times_ms[-1] - bad_times_ms[0] > tolerated_ms
-        if is_long and _proves_failure(tallies, baselines.get(name, _NEW_ROUTE)):
-            return _summarize(name, tallies)
+        if outage := _outage_of(name, tallies, baselines.get(name, _NEW_ROUTE), tolerated_ms):
+            return outage
     return None
+
+
+def _outage_of(name: str, tallies: Sequence[_Tally], usual: RouteBaseline, tolerated_ms: int) -> Evidence | None:
+    bad_times_ms = [tally.end_ms for tally in tallies if tally.bad]
+    is_long = bool(bad_times_ms) and bad_times_ms[-1] - bad_times_ms[0] > tolerated_ms
+    return _summarize(name, tallies) if is_long and _proves_failure(tallies, usual) else None
+
+
+def find_unrelated_outage(
+    seconds: Sequence[Second], baseline: Sequence[Second], baselines: Baselines, tolerated_ms: int
+) -> Evidence | None:
+    """Return the evidence that a route which never calls the dependency was bad for too long, or None.
+
+    A route behind a cache makes no call either, until the cache expires under the fault. Its bad requests then call
+    the dependency as they arrive, unlike those that wait for a thread. On a busy service, the misses of a cache look
+    like chance overlaps, so the bad requests must also be more than those misses could be.
+    """
+    for name, tallies in _tally_routes(seconds, baselines).items():
+        usual = baselines.get(name, _NEW_ROUTE)
+        if not usual.is_frequent or usual.may_wait or name == OTHER_ROUTES:
+            continue
+        evidence = _outage_of(name, tallies, usual, tolerated_ms)
+        if evidence is None or (evidence.cause is ServiceCause.ANSWERS_FAILED and _HEALTH_CHECK.search(name)):
+            continue
+        bad_times_ms = {tally.end_ms for tally in tallies if tally.bad}
+        bad_seconds = _activities_of(name, (second for second in seconds if second.end_ms in bad_times_ms))
+        prompt_calls = sum(route.with_prompt_calls for route in bad_seconds)
+        prompt_ms = min(PROMPT_CALL_MS, sum(route.total_ms for route in bad_seconds) / evidence.count)
+        usual_ms = sum(route.total_ms for route in _activities_of(name, baseline)) / usual.total
+        if not _exceeds_share(tallies, _CACHE_MISS_FACTOR * usual.with_calls / usual.total):
+            continue
+        never_called = _is_chance_overlap(usual.with_calls, usual.total, usual_ms, baseline)
+        if never_called and _is_chance_overlap(prompt_calls, evidence.count, prompt_ms, seconds):
+            return replace(evidence, cause=ServiceCause.UNRELATED_ROUTE_SUFFERED)
+    return None
+
+
+def _exceeds_share(tallies: Sequence[_Tally], share: float) -> bool:
+    """Return whether more than this share of the requests were bad, from the first bad second to the last."""
+    bad_indexes = [index for index, tally in enumerate(tallies) if tally.bad]
+    outage = tallies[bad_indexes[0] : bad_indexes[-1] + 1]
+    return sum(tally.bad for tally in outage) > share * sum(tally.total for tally in outage)
+
+
+def _activities_of(name: str, seconds: Iterable[Second]) -> list[RouteActivity]:
+    return [route for second in seconds for route in second.activity.routes if route.route == name]
+
+
+def _is_chance_overlap(with_calls: int, total: int, request_ms: float, seconds: Sequence[Second]) -> bool:
+    """Return whether the service's rate of calls explains that some of these requests overlapped with one."""
+    calls_per_ms = sum(second.link().calls for second in seconds) / (SECOND_MS * len(seconds))
+    chance = min(_MAX_OVERLAP_SHARE, 1 - exp(-2 * calls_per_ms * (request_ms + 1)))
+    is_minority = with_calls <= _MAX_OVERLAP_SHARE * total
+    return is_minority and (not with_calls or binomial_tail_bound(chance, total, with_calls) >= _OVERLAP_P_VALUE)
 
 
 def find_mostly_bad_route(seconds: Sequence[Second], baselines: Baselines) -> str | None:
@@ -323,7 +419,8 @@ def judge_recovery(seconds: Sequence[Second], baselines: Baselines, start_ms: in
     ]
     objections = [recovery.objection for recovery in recoveries if recovery.objection]
     objection = max(objections, key=lambda evidence: evidence.cause is ServiceCause.STILL_FAILING, default=None)
-    return Recovery(objection, max((recovery.well_since_ms for recovery in recoveries), default=0))
+    damage = tuple(defect for recovery in recoveries for defect in recovery.damage)
+    return Recovery(objection, max((recovery.well_since_ms for recovery in recoveries), default=0), damage)
 
 
 def _route_recovery(name: str, tallies: Sequence[_Tally], usual: RouteBaseline, since_ms: int, now_ms: int) -> Recovery:
@@ -358,8 +455,73 @@ def _route_recovery(name: str, tallies: Sequence[_Tally], usual: RouteBaseline, 
     if is_stuck or ((relapses or not streak) and _proves_failure(recent, usual)):
         bad = sum(tally.bad for tally in recent) + is_stuck
         total = sum(tally.total for tally in recent) + is_stuck
-        return Recovery(Evidence(ServiceCause.STILL_FAILING, name, bad, total))
+        return _still_failing(name, usual, bad, total)
     return Recovery(Evidence(ServiceCause.TOO_FEW_REQUESTS, name))
+
+
+def _still_failing(name: str, usual: RouteBaseline, bad: int, total: int) -> Recovery:
+    is_kept = usual.is_frequent and len(name) <= MAX_ROUTE_LENGTH  # A later baseline may not show a rare route.
+    damage = (FailingRoute(name, bad / total, usual.usual_ms),) if is_kept else ()
+    return Recovery(Evidence(ServiceCause.STILL_FAILING, name, bad, total), damage=damage)
+
+
+def judge_remaining_errors(
+    seconds: Sequence[Second], baselines: Baselines, start_ms: int, since_ms: int, *, is_time_over: bool
+) -> Recovery:
+    """Return whether the routes that failed under a fault are free of errors again, and not just mostly good.
+
+    A few good answers in a row show the end of an outage. They also occur while a cache keeps the errors of some keys.
+    `start_ms` is the start of the fault, and `since_ms` its end.
+    """
+    for name, tallies in _tally_routes(between(seconds, start_ms), baselines).items():
+        usual = baselines.get(name, _NEW_ROUTE)
+        if not (usual.is_frequent and any(tally.errors for tally in tallies)):
+            continue
+        after_fault = [tally for tally in tallies if tally.end_ms - SECOND_MS >= since_ms]
+        after_outage = list(dropwhile(lambda tally: tally.errors == tally.total, after_fault))
+        recovery = _remaining_errors(name, after_outage, usual, seconds[-1].end_ms, is_time_over)
+        if recovery.objection:
+            return recovery
+    return Recovery()
+
+
+def _remaining_errors(
+    name: str, tallies: Sequence[_Tally], usual: RouteBaseline, now_ms: int, is_time_over: bool
+) -> Recovery:
+    if not tallies:
+        return Recovery()
+    errors = sum(tally.errors for tally in tallies)
+    total = sum(tally.total for tally in tallies)
+    error_times_ms = [tally.end_ms for tally in tallies if tally.errors]
+    last_error_ms = max(error_times_ms, default=tallies[0].end_ms - SECOND_MS)
+    streak = sum(tally.total for tally in tallies if tally.end_ms > last_error_ms)
+    # The share may shrink without ending, as a cache takes in new keys, so the streak has to rule out half of it.
+    has_ended = not errors or (1 - errors / (total - streak) / 2) ** streak < _LASTING_P_VALUE
+    # If nothing has changed, each error is as likely to fall on any request, before the faults or after them.
+    p_value = binomial_tail_bound(total / (total + usual.total), errors + usual.failed, errors)
+    is_usual = p_value >= _DEGRADED_P_VALUE
+    if not is_time_over:
+        is_clean = has_ended and (streak >= _CLEAN_REQUESTS or now_ms - last_error_ms >= _RECENT_MS)
+        is_watched = total >= _CLEAN_REQUESTS or now_ms - tallies[0].end_ms >= _RECENT_MS
+        is_well = is_clean or (usual.failed > 0 and is_usual and is_watched)
+        return Recovery(None if is_well else Evidence(ServiceCause.STILL_OBSERVING))
+    is_noise = len(error_times_ms) < _MIN_BAD_REQUESTS or errors <= _NOISE_SHARE * total
+    if has_ended or is_usual or is_noise or now_ms - last_error_ms >= _RECENT_MS:
+        return Recovery()
+    if p_value < _LASTING_P_VALUE or (usual.good_streak >= FLAWLESS_REQUESTS and not usual.failed):
+        return _still_failing(name, usual, errors, total)
+    return Recovery(Evidence(ServiceCause.TOO_FEW_REQUESTS, name))
+
+
+def are_answered_well(routes: Iterable[str], seconds: Sequence[Second], baselines: Baselines) -> bool:
+    """Return whether each of these routes has requests in these seconds, and is no worse than usual."""
+    tallies_by_route = _tally_routes(seconds, baselines)
+    for name in routes:
+        usual = baselines.get(name, _NEW_ROUTE)
+        tallies = tallies_by_route.get(name, [])
+        if usual.is_frequent and usual.worked and (not tallies or _proves_failure(tallies, usual)):
+            return False
+    return True
 
 
 def may_need_no_calls(seconds: Sequence[Second], baselines: Baselines) -> bool:

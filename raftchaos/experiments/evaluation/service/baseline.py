@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from raftchaos.experiments.evaluation.service import answers, processes, work
 from raftchaos.experiments.evaluation.service.records import Evidence, Expectations, Second
 from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.experiments.state.damage import Defect, FailingRoute, MissingProcesses, StoppedWork
 from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS
 
 _STEADY_BASELINE_SECONDS: Final = 25
@@ -19,6 +20,8 @@ _UNHEALTHY_BASELINE_SECONDS: Final = 20
 _HEALTH_SECONDS: Final = 8
 """The latest seconds, which decide whether the service works."""
 _BASELINE_REQUESTS: Final = 8
+_FLAWLESS_BASELINE_SECONDS: Final = 130
+"""The longest wait for the requests which show that a route usually has no errors."""
 
 
 class Baseline(NamedTuple):
@@ -31,6 +34,7 @@ class Baseline(NamedTuple):
     calling_routes: set[str]
     processes: processes.ProcessBaseline
     work: work.WorkBaseline
+    has_dependency: bool
 
 
 def learn_baseline(all_seconds: Sequence[Second], first_fault_ms: int, expectations: Expectations) -> Baseline:
@@ -40,10 +44,11 @@ def learn_baseline(all_seconds: Sequence[Second], first_fault_ms: int, expectati
     return Baseline(
         seconds=seconds,
         observed_seconds=len(all_seconds),
-        routes=answers.learn_routes(seconds),
+        routes=answers.learn_routes(seconds, all_seconds[:-MAX_BASELINE_SECONDS]),
         calling_routes=calling_routes,
         processes=processes.learn_processes(seconds),
         work=work.learn_work(seconds, first_fault_ms, expectations, serves_requests=bool(calling_routes)),
+        has_dependency=expectations.dependency is not None,
     )
 
 
@@ -63,10 +68,41 @@ def object_to_baseline(baseline: Baseline) -> Evidence | None:
     return Evidence(ServiceCause.STILL_OBSERVING) if must_wait else None
 
 
+def object_to_damage(baseline: Baseline, damage: Sequence[Defect]) -> Evidence | None:
+    """Return why the first fault must wait for a service that an earlier task has left broken, or None."""
+    for defect in damage:
+        match defect:
+            case StoppedWork() if not work.is_repaired(defect, baseline.seconds):
+                subject = work.defect_label(defect)
+            case FailingRoute() if not answers.is_repaired(defect, baseline.seconds):
+                subject = f"reliable answers for {defect.route}"
+            case MissingProcesses() if baseline.seconds[-1].activity.lasting_processes < defect.usual_count:
+                subject = "one of its processes"
+            case _:
+                continue
+        may_be_pausing = baseline.observed_seconds < _SILENT_BASELINE_SECONDS
+        return Evidence(ServiceCause.STILL_OBSERVING if may_be_pausing else ServiceCause.STILL_BROKEN, subject)
+    return None
+
+
+def _may_prove_flawless(baseline: Baseline) -> bool:
+    """Return whether a longer baseline is likely to show that the busiest route usually has no errors."""
+    routes = (route for route in baseline.routes.values() if route.is_frequent)
+    busiest = max(routes, key=lambda route: route.total, default=None)
+    if busiest is None or busiest.failed or busiest.good_streak >= answers.FLAWLESS_REQUESTS:
+        return False
+    remaining_seconds = _FLAWLESS_BASELINE_SECONDS - baseline.observed_seconds
+    expected_requests = busiest.total * remaining_seconds / len(baseline.seconds)
+    return busiest.good_streak + expected_requests >= answers.FLAWLESS_REQUESTS
+
+
 def _needed_seconds(baseline: Baseline) -> int:
     """Return the length of a complete baseline. The less a service shows of its work, the longer that is."""
     if baseline.work.connections and not (baseline.work.faulted_kinds or baseline.routes):
         return _SILENT_BASELINE_SECONDS
+    # Without a dependency, no calls are counted, and the share of errors is all that a route shows.
+    if not baseline.has_dependency and _may_prove_flawless(baseline):
+        return _FLAWLESS_BASELINE_SECONDS
     calling_requests = sum(baseline.routes[route].with_calls for route in baseline.calling_routes)
     is_steady = calling_requests >= _BASELINE_REQUESTS or baseline.work.has_steady_work
     # The time that a subscriber takes to subscribe again adds to that of a fault, so its baseline must be longer too.

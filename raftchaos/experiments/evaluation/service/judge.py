@@ -6,7 +6,8 @@ The judgment has three steps:
 2. The service must *recover* from the latest fault in all three respects. A task does not go on to its next fault
    before that, so earlier recoveries need no second look.
 3. What happened *under the faults* decides between survived, degraded and resumed. A crash that cuts off clients, a
-   hang, and bad answers that had to stay good are failures at once.
+   hang, and bad answers that had to stay good are failures at once. Those of a route that does not call the
+   dependency always have to.
 
 The function reads no clock: the present is the end of the last record. So a new leader, or a test with a recording,
 reaches the same judgment.
@@ -24,7 +25,12 @@ from msgspec import structs
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.text import clip
 from raftchaos.experiments.evaluation.service import answers, processes, work
-from raftchaos.experiments.evaluation.service.baseline import Baseline, learn_baseline, object_to_baseline
+from raftchaos.experiments.evaluation.service.baseline import (
+    Baseline,
+    learn_baseline,
+    object_to_baseline,
+    object_to_damage,
+)
 from raftchaos.experiments.evaluation.service.records import (
     SECOND_MS,
     Evidence,
@@ -37,6 +43,7 @@ from raftchaos.experiments.evaluation.service.records import (
     is_observed,
 )
 from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceCause, ServiceFinding, ServiceResult
+from raftchaos.experiments.state.damage import Defect, StoppedWork
 from raftchaos.probes.results.service_activity import LinkRole
 
 _MIN_RECOVERY_MS: Final = 3000
@@ -47,6 +54,8 @@ _BRIEF_FAULT_MS: Final = 5000
 """Sparse requests may miss a fault this short, so it is enough that they meet one of its repetitions."""
 _DISCARD_MS: Final = 5000
 """For how long requests may fail on read-only connections before the service has to close one."""
+_RECENT_MS: Final = 30_000
+"""The time at the end of the records that shows how the service and its servers are doing now."""
 
 _PROOFS_OF_NO_RECOVERY: Final = (
     ServiceCause.EXITED,
@@ -63,6 +72,8 @@ _RESULTS: Final = {
     ServiceCause.ANSWERS_FAILED: ServiceResult.DEGRADED,
     ServiceCause.ANSWERS_LATE: ServiceResult.DEGRADED,
     ServiceCause.REQUESTS_HUNG: ServiceResult.DEGRADED,
+    ServiceCause.UNRELATED_ROUTE_SUFFERED: ServiceResult.DEGRADED,
+    ServiceCause.DEPENDENCY_AVOIDED: ServiceResult.DEGRADED,
     ServiceCause.RESTARTED: ServiceResult.DEGRADED,
     ServiceCause.CRASHED: ServiceResult.DEGRADED,
     ServiceCause.RECOVERED_LATE: ServiceResult.DEGRADED,
@@ -83,6 +94,8 @@ class Judgment(NamedTuple):
     failure: ServiceFinding | None = None
     """A failure under the faults, which no recovery can undo."""
     failed_at_ms: int = 0
+    damage: tuple[Defect, ...] = ()
+    """What the service still lacks, once its time to recover is over."""
 
 
 def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations) -> Judgment:
@@ -105,7 +118,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
         return Judgment(finding, finding)
     baseline = _choose_baseline(own_seconds_before, seconds_before, first_fault_ms, expectations)
     if not faults:
-        reason_to_wait = object_to_baseline(baseline)
+        reason_to_wait = object_to_baseline(baseline) or object_to_damage(baseline, expectations.earlier_damage)
         if _differs_from_earlier_task(seconds, baseline, expectations):
             reason_to_wait = Evidence(ServiceCause.STILL_OBSERVING)
         finding = _finding(reason_to_wait or Evidence(ServiceCause.STILL_OBSERVING), expectations)
@@ -125,7 +138,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
             only_listens=baseline.work.only_listens,
         )
 
-    latest = max(faults, key=lambda fault: fault.end_ms)
+    latest = _latest_fault(seconds, baseline, faults, expectations)
     recovery = _judge_recovery(seconds, baseline, latest, expectations)
     objection = None if recovery.objection is None else to_finding(recovery.objection, latest.step)
     exposed = _exposed_seconds(seconds, faults)
@@ -134,7 +147,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     if failure_evidence is not None:
         failure = to_finding(failure_evidence, _step_at(steps, failure_evidence.at_ms), is_failure=True)
 
-    if proof := _find_missed_limit(seconds, baseline, faults, expectations, recovery):
+    if proof := _find_missed_limit(seconds, baseline, steps, latest, expectations, recovery):
         evidence, fault = proof
         finding = to_finding(evidence, fault.step, is_failure=True)
         if objection is not None and fault is latest:
@@ -146,7 +159,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     else:
         finding = to_finding(_describe_exposure(seconds, exposed, steps, baseline, expectations), None)
     failed_at_ms = 0 if failure_evidence is None else failure_evidence.at_ms
-    return Judgment(finding, objection, recovery.well_since_ms, failure, failed_at_ms)
+    return Judgment(finding, objection, recovery.well_since_ms, failure, failed_at_ms, recovery.damage)
 
 
 def _finding(
@@ -203,6 +216,22 @@ def _differs_from_earlier_task(seconds: Sequence[Second], baseline: Baseline, ex
 # ---- The recovery
 
 
+def _latest_fault(
+    seconds: Sequence[Second], baseline: Baseline, faults: Sequence[FaultPeriod], expectations: Expectations
+) -> FaultPeriod:
+    """Return the period from which the service has to recover now.
+
+    A redirect ends even if the service has not recovered. Its end then continues the period before it, since work that
+    had already stopped would not be expected again.
+    """
+    *earlier, latest = sorted(faults, key=lambda fault: fault.end_ms)
+    if latest.kind is PeriodKind.SWITCH and earlier:
+        seconds_before = between(seconds, 0, latest.start_ms)
+        if _judge_recovery(seconds_before, baseline, earlier[-1], expectations).damage:
+            return latest._replace(start_ms=earlier[-1].start_ms)
+    return latest
+
+
 def _judge_recovery(
     seconds: Sequence[Second], baseline: Baseline, fault: FaultPeriod, expectations: Expectations
 ) -> Recovery:
@@ -213,9 +242,20 @@ def _judge_recovery(
     if now_ms - since_ms < _MIN_RECOVERY_MS:
         return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
     limit_ms = expectations.until_recovered_ms if is_under_fault else expectations.recovery_ms
-    parts = (
+    # A step with `until` may end at its limit, so its last record comes before that.
+    deadline_ms = limit_ms - GRACE_MS if is_under_fault else limit_ms + GRACE_MS
+    is_time_over = now_ms - since_ms >= deadline_ms - SECOND_MS
+    answers_part = answers.judge_recovery(seconds, baseline.routes, fault.start_ms, since_ms)
+    is_last = expectations.is_last_recovery and not is_under_fault and fault.kind is not PeriodKind.SWITCH
+    if is_last and not answers_part.damage:
+        errors = answers.judge_remaining_errors(
+            seconds, baseline.routes, fault.start_ms, since_ms, is_time_over=is_time_over
+        )
+        if errors.damage or (errors.objection and not answers_part.objection):
+            answers_part = errors
+    parts = [
         processes.judge_recovery(seconds, baseline.processes, fault.start_ms - SECOND_MS),
-        answers.judge_recovery(seconds, baseline.routes, fault.start_ms, since_ms),
+        answers_part,
         work.judge_recovery(
             seconds,
             baseline.work,
@@ -224,7 +264,9 @@ def _judge_recovery(
             min(expectations.recovery_ms, limit_ms),
             may_need_no_calls=answers.may_need_no_calls(seconds, baseline.routes),
         ),
-    )
+    ]
+    if is_time_over and _is_mere_avoidance(parts[-1], seconds, baseline, expectations):
+        parts.pop()
     objections = [part.objection for part in parts if part.objection]
     is_read_only = is_under_fault and fault.kind is PeriodKind.OLD_CONNECTIONS_REFUSING
     if is_read_only and _keeps_refused_connections(seconds, baseline, fault):
@@ -233,21 +275,49 @@ def _judge_recovery(
         if is_under_fault and not _has_met_fault(seconds, fault, expectations):
             return Recovery(Evidence(ServiceCause.NO_TRAFFIC))
         return Recovery(well_since_ms=max(part.well_since_ms for part in parts))
-    # A step with `until` may end at its limit, so its last record comes before that.
-    deadline_ms = limit_ms - GRACE_MS if is_under_fault else limit_ms + GRACE_MS
-    if now_ms - since_ms < deadline_ms - SECOND_MS:
+    if not is_time_over:
         return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
 
+    reason = _main_objection(objections)
+    if reason.cause is ServiceCause.STILL_FAILING and is_under_fault and work.holds_old_connections(seconds[-1], fault):
+        cause = ServiceCause.KEPT_READ_ONLY_CONNECTIONS if is_read_only else ServiceCause.KEPT_DEAD_CONNECTIONS
+        reason = Evidence(cause, duration_ms=now_ms - since_ms)
+    elif reason.cause is ServiceCause.STILL_FAILING:
+        recent = between(seconds, max(since_ms, now_ms - _RECENT_MS))
+        if wait_ms := work.find_slow_server(recent, baseline.seconds):
+            return Recovery(Evidence(ServiceCause.SERVER_SLOW, reason.subject, duration_ms=wait_ms))
+    return Recovery(reason, damage=tuple(defect for part in parts for defect in part.damage))
+
+
+def _main_objection(objections: Sequence[Evidence]) -> Evidence:
+    """Return the most specific proof, or else the first objection. The first concerns the processes, if any does."""
     proofs = [evidence for evidence in objections if evidence.cause in _PROOFS_OF_NO_RECOVERY]
     if not proofs:
-        return Recovery(objections[0])
+        return objections[0]
     if objections[0].cause is ServiceCause.PROCESS_MISSING:
-        return Recovery(replace(objections[0], cause=ServiceCause.EXITED))
-    proof = min(proofs, key=lambda evidence: _PROOFS_OF_NO_RECOVERY.index(evidence.cause))
-    if proof.cause is ServiceCause.STILL_FAILING and is_under_fault and work.holds_old_connections(seconds[-1], fault):
-        cause = ServiceCause.KEPT_READ_ONLY_CONNECTIONS if is_read_only else ServiceCause.KEPT_DEAD_CONNECTIONS
-        proof = Evidence(cause, duration_ms=now_ms - since_ms)
-    return Recovery(proof)
+        return replace(objections[0], cause=ServiceCause.EXITED)
+    return min(proofs, key=lambda evidence: _PROOFS_OF_NO_RECOVERY.index(evidence.cause))
+
+
+def _is_mere_avoidance(
+    work_part: Recovery, seconds: Sequence[Second], baseline: Baseline, expectations: Expectations
+) -> bool:
+    """Return whether all the work that has stopped is the calls of requests which do well without them."""
+    if work_part.objection is None or work_part.objection.cause is ServiceCause.KEPT_DEAD_CONNECTIONS:
+        return False
+    roles = {defect.role for defect in work_part.damage if isinstance(defect, StoppedWork)}
+    return roles == {LinkRole.DEPENDENCY} and _avoids_dependency(seconds, baseline, expectations)
+
+
+def _avoids_dependency(seconds: Sequence[Second], baseline: Baseline, expectations: Expectations) -> bool:
+    """Return whether only requests used to call the dependency, and are now answered well without it."""
+    recent = between(seconds, seconds[-1].end_ms - min(_RECENT_MS, expectations.recovery_ms))
+    return (
+        bool(baseline.calling_routes)
+        and work.is_dependency_unused(recent, baseline.work)
+        and not answers.has_background_calls(baseline.seconds, work.min_calls_of_worker(baseline.seconds))
+        and answers.are_answered_well(baseline.calling_routes, recent, baseline.routes)
+    )
 
 
 def _keeps_refused_connections(seconds: Sequence[Second], baseline: Baseline, fault: FaultPeriod) -> bool:
@@ -275,19 +345,18 @@ def _has_met_fault(seconds: Sequence[Second], fault: FaultPeriod, expectations: 
 def _find_missed_limit(
     seconds: Sequence[Second],
     baseline: Baseline,
-    faults: Sequence[FaultPeriod],
+    steps: Sequence[FaultPeriod],
+    latest: FaultPeriod,
     expectations: Expectations,
     recovery: Recovery,
 ) -> tuple[Evidence, FaultPeriod] | None:
     """Return the proof that the service was broken when its time ran out, with the fault. Later records keep it."""
     now_ms = seconds[-1].end_ms
-    steps = [fault for fault in faults if fault.kind is not PeriodKind.SWITCH]
     if steps and steps[-1].is_until_recovered and steps[-1].end_ms < now_ms:
         limit_ms = min(steps[-1].end_ms, steps[-1].start_ms + expectations.until_recovered_ms)
         if proof := _proof_at(limit_ms, seconds, baseline, steps[-1], expectations):
             return proof, steps[-1]
 
-    latest = max(faults, key=lambda fault: fault.end_ms)
     if recovery.objection and recovery.objection.cause in _PROOFS_OF_NO_RECOVERY:
         return recovery.objection, latest
     limit_ms = latest.end_ms + expectations.recovery_ms + GRACE_MS
@@ -335,11 +404,16 @@ def _find_failure(
         step_seconds = between(exposed, fault.start_ms, next_start_ms)
         if not may_wait and (hang := answers.find_hang(step_seconds, baseline.routes)):
             return hang
-        if expectations.tolerated_outage_ms is not None:
-            until_ms = next_start_ms if fault.kind is PeriodKind.ONE_SHOT else fault.end_ms + SECOND_MS
-            under_fault = between(step_seconds, 0, until_ms)
-            if outage := answers.find_outage(under_fault, baseline.routes, expectations.tolerated_outage_ms):
-                return outage
+        until_ms = next_start_ms if fault.kind is PeriodKind.ONE_SHOT else fault.end_ms + SECOND_MS
+        under_fault = between(step_seconds, 0, until_ms)
+        outage = None
+        if expectations.dependency is not None:
+            tolerated_ms = expectations.unrelated_outage_ms
+            outage = answers.find_unrelated_outage(under_fault, baseline.seconds, baseline.routes, tolerated_ms)
+        if outage is None and expectations.tolerated_outage_ms is not None:
+            outage = answers.find_outage(under_fault, baseline.routes, expectations.tolerated_outage_ms)
+        if outage:
+            return outage
     return None
 
 
@@ -355,7 +429,11 @@ def _describe_exposure(
         return Evidence(ServiceCause.STILL_OBSERVING)
     if route := _route_that_may_need_dependency(exposed, steps, baseline, expectations):
         return Evidence(ServiceCause.TOO_FEW_REQUESTS, route)
-    if harm := processes.find_exit(exposed, baseline.processes) or answers.find_bad_answers(exposed, baseline.routes):
+    avoidance = (
+        Evidence(ServiceCause.DEPENDENCY_AVOIDED) if _avoids_dependency(seconds, baseline, expectations) else None
+    )
+    exit_ = processes.find_exit(exposed, baseline.processes)
+    if harm := exit_ or avoidance or answers.find_bad_answers(exposed, baseline.routes):
         return harm
     if not is_observed(seconds, steps[0].start_ms, exposed[-1].end_ms, completely=False):
         return Evidence(ServiceCause.NOT_OBSERVED)
@@ -363,7 +441,9 @@ def _describe_exposure(
         # After a loss of packets, the observer forgets the unanswered requests, which are the slow ones.
         if not is_observed(seconds, steps[0].start_ms, exposed[-1].end_ms, completely=True):
             return Evidence(ServiceCause.NOT_OBSERVED)
-        if _has_unreadable_clients(exposed):  # The readable requests may be mere health checks.
+        # The readable requests may be mere health checks, and an answer whose end was not seen may have broken off.
+        routes = (route for second in exposed for route in second.activity.routes if route.route in requests)
+        if _has_unreadable_clients(exposed) or any(route.unverified for route in routes):
             return Evidence(ServiceCause.WORK_RESUMED)
         route, _ = requests.most_common(1)[0]
         return Evidence(ServiceCause.REQUESTS_WELL, route, requests.total())
@@ -415,7 +495,7 @@ def _requests_that_met_faults(
     """Count by route the requests that called the dependency under a fault. It is empty if a step met none."""
     calling_routes = baseline.calling_routes | answers.find_calling_routes([*baseline.seconds, *exposed])
     requests: Counter[str] = Counter()
-    for fault in steps:
+    for fault in (fault for fault in steps if fault.kind is not PeriodKind.LATE):
         # Only whole seconds count, because a request just outside of the fault proves nothing.
         until_ms = MAX_INT64 if fault.kind is PeriodKind.ONE_SHOT else fault.end_ms
         # On a busy node, a record covers more than a second, so the first one may reach back before the fault.

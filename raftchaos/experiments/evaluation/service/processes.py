@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.experiments.evaluation.service.records import Evidence, Recovery, Second, between
 from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.experiments.state.damage import MissingProcesses
 from raftchaos.probes.results.service_activity import LASTING_PROCESS_MS, LinkRole, ProcessEvent
 
 _ORDERLY_STATUSES: Final = (0, -SIGTERM)
@@ -117,4 +118,5 @@ def judge_recovery(seconds: Sequence[Second], usual: ProcessBaseline, start_ms: 
     has_failed = most_lasting < needed and any(map(_has_failed, exits))
     cause = ServiceCause.EXITED if has_failed or not most_lasting else ServiceCause.PROCESS_MISSING
     event = max(exits, key=_has_failed, default=None)
-    return Recovery(Evidence(cause, event.name, exit_status=event.status) if event else Evidence(cause))
+    evidence = Evidence(cause, event.name, exit_status=event.status) if event else Evidence(cause)
+    return Recovery(evidence, damage=(MissingProcesses(needed),) if cause is ServiceCause.EXITED else ())

@@ -11,7 +11,9 @@ from typing import Final, NamedTuple
 
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.experiments.state.damage import Defect
 from raftchaos.probes.results.service_activity import LinkActivity, LinkRole, ServiceActivity
+from raftchaos.probes.spec.resolved import DEFAULT_MAX_OUTAGE_SECONDS
 
 SECOND_MS: Final = 1000
 _MIN_OBSERVED_SHARE: Final = 0.9
@@ -41,6 +43,8 @@ class PeriodKind(StrEnum):
     """A fault on packets with `until: recovered`. The service has to recover while it lasts."""
     OLD_CONNECTIONS_REFUSING = auto()
     """A fault on a proxy with `until: recovered`. The old connections still carry messages."""
+    LATE = auto()
+    """An attempt that was not active in time. It may have acted, so its harm counts, but it supports no pass."""
     SWITCH = auto()
     """The start or the end of a redirect. The service has to recover, but nothing else counts."""
 
@@ -78,6 +82,12 @@ class Expectations(NamedTuple):
     """False if a redirect leads the calls through a proxy, which may join or split the dependency's messages."""
     keeps_sent_sizes: bool = True
     """False if that proxy may also turn off TLS."""
+    unrelated_outage_ms: int = 1000 * DEFAULT_MAX_OUTAGE_SECONDS
+    """For how long the answers of a route that never calls the dependency may be bad."""
+    is_last_recovery: bool = False
+    """Whether no fault follows, so that this is the last chance to see a share of errors that remains."""
+    earlier_damage: tuple[Defect, ...] = ()
+    """What an earlier task has left broken. The first fault waits until it is repaired."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +110,8 @@ class Recovery(NamedTuple):
     """Why the service is not known to be well, or None if it is. It proves a failure only after the time limit."""
     well_since_ms: int = 0
     """The time from which the service was well again, or 0 if it was not seen to be unwell."""
+    damage: tuple[Defect, ...] = ()
+    """What the service lacks, in a form that a later task can look for."""
 
 
 def between(seconds: Sequence[Second], after_ms: int, until_ms: int = MAX_INT64) -> Sequence[Second]:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec.structs import replace
 
 from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64
@@ -22,13 +24,23 @@ from raftchaos.experiments.reasons.observations import (
     ProbeNotReported,
 )
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
+from raftchaos.experiments.state import run_reasons
+from raftchaos.experiments.state.damage import (
+    MAX_DEFECTS,
+    Damage,
+    DamageKey,
+    Defect,
+    StoppedWork,
+    StoredDamage,
+    short_name,
+)
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.probes.results.probe_failures import ProbeFailure, ServiceNotObservable
-from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS
+from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS, LinkRole
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 
 _MAX_INSTANCES: Final = 64
@@ -45,7 +57,7 @@ _RESULTS_BY_SEVERITY: Final = (
     ServiceResult.UNKNOWN,
     ServiceResult.NOT_RECOVERED,
 )
-_UNHEALTHY_BASELINE_CAUSES: Final = (ServiceCause.NOT_RUNNING, ServiceCause.FAILING_BEFORE)
+_UNHEALTHY_BASELINE_CAUSES: Final = (ServiceCause.NOT_RUNNING, ServiceCause.FAILING_BEFORE, ServiceCause.STILL_BROKEN)
 
 
 @dataclass(slots=True)
@@ -72,6 +84,8 @@ class ServiceSeries(ProbeSeries):
         self._node_beyond_limit: str | None = None
         self._task: Task | None = None
         self._runs: Sequence[Run] = ()
+        self.earlier_damage: Mapping[DamageKey, StoredDamage] = {}
+        """What earlier tasks had left broken when the first fault began, in any service."""
 
     def on_sample(self, now_ms: int, node: str, sample: ProbeSample) -> None:
         self._last_report_ms[node] = now_ms
@@ -138,7 +152,7 @@ class ServiceSeries(ProbeSeries):
         judgments = self.judgments()
         objections = [judgment.objection for judgment in judgments if judgment.objection]
         # Only time shows that work has not stopped, so each fault is followed by a wait for the recovery.
-        disturbed_until_ms = max((run.ended_ms for run in self._runs if run.active_ms), default=0)
+        disturbed_until_ms = max((run.ended_ms for run in self._runs if _began_ms(run)), default=0)
         if not objections:
             well_since_ms = max(judgment.well_since_ms for judgment in judgments)
             findings = (judgment.finding for judgment in judgments)
@@ -152,7 +166,7 @@ class ServiceSeries(ProbeSeries):
             return ExpectationStatus(
                 False, objection, last_unhealthy_ms=now_ms, breach_interval=(disturbed_until_ms, now_ms)
             )
-        has_begun = any(run.active_ms for run in self._runs)
+        has_begun = any(map(_began_ms, self._runs))
         return ExpectationStatus(
             None, objection, last_unhealthy_ms=disturbed_until_ms, needs_more_samples=not has_begun
         )
@@ -161,8 +175,8 @@ class ServiceSeries(ProbeSeries):
         """Return whether every instance was well at a time under the faults of a step with `until: recovered`."""
         if window.has_ended:
             judgments = [
-                judge_service(between(instance.seconds, 0, until_ms), *self._inputs(node, instance, until_ms))
-                for (node, _), instance in self._instances.items()
+                judge_service(between(instance.seconds, 0, until_ms), *self._inputs(node, name, until_ms))
+                for (node, name), instance in self._instances.items()
             ]
         else:
             judgments = self.judgments()
@@ -184,8 +198,8 @@ class ServiceSeries(ProbeSeries):
     def judgments(self) -> list[Judgment]:
         """Return the current judgment of each instance. There is at least one."""
         judgments = []
-        for (node, _), instance in self._instances.items():
-            inputs = self._inputs(node, instance)
+        for (node, name), instance in self._instances.items():
+            inputs = self._inputs(node, name)
             is_due = instance.new_seconds > len(instance.seconds) // _SECONDS_PER_JUDGMENT
             if instance.judgment is None or is_due or inputs != instance.inputs:
                 instance.judgment = judge_service(instance.seconds, *inputs)
@@ -194,15 +208,45 @@ class ServiceSeries(ProbeSeries):
             judgments.append(instance.judgment)
         return judgments or [judge_service((), (), Expectations(self.probe.name, self.probe.watched_dependency))]
 
+    def damage(self) -> list[Damage]:
+        """Return what each instance still lacks, once its time to recover is over."""
+        return [
+            Damage(*self._damage_key(node, name), self._short_dependency, judgment.damage[:MAX_DEFECTS])
+            for (node, name), judgment in zip(self._instances, self.judgments(), strict=False)
+            if judgment.damage
+        ]
+
+    def _damage_key(self, node: str, instance_name: str) -> DamageKey:
+        return short_name(node), short_name(self.probe.watched_service or ""), short_name(instance_name)
+
+    @property
+    def _short_dependency(self) -> str | None:
+        dependency = self.probe.watched_dependency
+        return None if dependency is None else short_name(dependency)
+
+    def _earlier_defects(self, node: str, instance_name: str) -> tuple[Defect, ...]:
+        """Return the defects of an instance. The dependency of another probe is an ordinary server to this one."""
+        stored = self.earlier_damage.get(self._damage_key(node, instance_name))
+        if stored is None:
+            return ()
+        if stored.damage.dependency == self._short_dependency:
+            return stored.damage.defects
+        return tuple(
+            replace(defect, role=LinkRole.SERVER)
+            if isinstance(defect, StoppedWork) and defect.role is LinkRole.DEPENDENCY
+            else defect
+            for defect in stored.damage.defects
+        )
+
     def _inputs(
-        self, node: str, instance: _Instance, until_ms: int = MAX_INT64
+        self, node: str, instance_name: str, until_ms: int = MAX_INT64
     ) -> tuple[Sequence[FaultPeriod], Expectations]:
         """Return the faults that an instance had got by `until_ms`, and what is expected of it."""
         task = self._task
         if task is None:
             return (), Expectations(self.probe.name, self.probe.watched_dependency)
         orchestration = task.orchestration
-        runs = [run for run in self._runs if 0 < run.active_ms <= until_ms]
+        runs = [run for run in self._runs if 0 < _began_ms(run) <= until_ms]
         if orchestration.mode is CoordinationMode.SEQUENTIAL and any(run.node == node for run in runs):
             runs = [run for run in runs if run.node == node]
         expectations = Expectations(
@@ -215,8 +259,11 @@ class ServiceSeries(ProbeSeries):
             ),
             keeps_received_sizes=not orchestration.redirects,
             keeps_sent_sizes=not (orchestration.redirects and Consent.DISABLE_TLS in orchestration.consents),
+            unrelated_outage_ms=1000 * self.probe.max_outage_seconds,
+            is_last_recovery=task.recovering_since_ms > 0,
+            earlier_damage=self._earlier_defects(node, instance_name),
         )
-        until_runs = [run for run in runs if orchestration.step_of(run.id).until_recovered]
+        until_runs = [run for run in runs if run.active_ms and orchestration.step_of(run.id).until_recovered]
         if until_runs:
             last_run = max(until_runs, key=lambda run: run.active_ms)
             keep_alive_ms = self.keep_alive_ms(last_run.active_ms)
@@ -225,13 +272,23 @@ class ServiceSeries(ProbeSeries):
         return _fault_periods(task, runs), expectations
 
 
-def _fault_periods(task: Task, runs: Sequence[Run]) -> list[FaultPeriod]:
-    """Return the period of each step and each switch, given the runs that have become active."""
+def _began_ms(run: Run) -> int:
+    """Return the time from which a run's faults may have acted, or 0 if they have not."""
+    return run.active_ms or (run.granted_ms if run.reason in run_reasons.LATE and not run.id.is_redirect else 0)
+
+
+def _fault_periods(task: Task, all_runs: Sequence[Run]) -> list[FaultPeriod]:
+    """Return the period of each step, each late attempt and each switch, given the runs that may have acted."""
+    late_runs = [run for run in all_runs if run.reason in run_reasons.LATE and not run.id.is_redirect]
+    runs = [run for run in all_runs if run.active_ms and run not in late_runs]
     runs_by_step: dict[tuple[int, int], list[Run]] = {}
     for run in runs:
         if not run.id.is_redirect:
             runs_by_step.setdefault((run.id.iteration, run.id.step), []).append(run)
-    periods = []
+    periods = [
+        FaultPeriod(task.orchestration.step_of(run.id).name, run.granted_ms, run.ended_ms or MAX_INT64, PeriodKind.LATE)
+        for run in late_runs
+    ]
     for (_, index), step_runs in runs_by_step.items():
         step = task.orchestration.steps[index]
         # The log records the end of a run slightly after its faults were reverted.

@@ -9,7 +9,6 @@ separates it from the chance variation of real traffic.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -26,6 +25,7 @@ from raftchaos.experiments.evaluation.service.records import (
     is_observed,
 )
 from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.experiments.state.damage import StoppedWork
 from raftchaos.probes.results.service_activity import LinkRole, MessageCount, size_class, smallest_size
 
 _SLOT_MS: Final = 500
@@ -57,8 +57,12 @@ _UNACKNOWLEDGED_MS: Final = 1000
 """A connection whose data has not been acknowledged for this long is dead."""
 _FIRST_WRITE_MS: Final = 30_000
 """How long to wait for a write on a connection that has become read-only. Until then, the service looks well."""
-_ERROR_WINDOW_MS: Final = 20_000
-"""The time at the start of that fault, and the one before the present, in both of which its errors have to show."""
+_REFUSALS_PER_CONNECTION: Final = 3
+"""How many writes a sound client may send on a read-only connection, as in a pipeline, before it discards it."""
+_SLOW_MARGIN_MS: Final = 500
+_SLOW_FACTOR: Final = 3
+"""A server is slow if it takes this multiple of its longest usual time, plus the margin."""
+_RETRY_FACTOR: Final = 1.5
 
 
 class Link(NamedTuple):
@@ -135,8 +139,6 @@ class WorkBaseline(NamedTuple):
     """The links on which the service receives only what it has asked for."""
     connections: int
     """The least number of open connections to the dependency."""
-    serves_requests: bool
-    """Whether requests call the dependency, so that their answers show its errors."""
 
     @property
     def has_steady_work(self) -> bool:
@@ -208,7 +210,6 @@ def learn_work(
         faulted_kinds=tuple(faulted_kinds),
         polled_links=polled_links,
         connections=connections,
-        serves_requests=serves_requests,
     )
 
 
@@ -299,8 +300,8 @@ def judge_recovery(
     if is_refused and holds_old_connections(seconds[-1], fault):
         if now_ms - since_ms < min(_FIRST_WRITE_MS, silence_ms / 2):
             return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
-        if not usual.serves_requests and _keeps_getting_errors(seconds, fault.start_ms):
-            return Recovery(Evidence(ServiceCause.KEPT_READ_ONLY_CONNECTIONS, duration_ms=now_ms - since_ms))
+        if refusals := _find_refused_writes(seconds, fault):
+            return Recovery(refusals)
     dead_connection = Evidence(ServiceCause.STILL_OBSERVING) if waiting_ms >= _UNACKNOWLEDGED_MS else None
 
     # The first second may still hold what was under way when the fault ended.
@@ -325,26 +326,98 @@ def judge_recovery(
     else:
         cause = state.failure_cause()
     main_kind = max(state.stopped or missing, key=lambda kind: (kind.stream.link == _DEPENDENCY, kind.typical_class))
-    return Recovery(Evidence(cause, _label(main_kind), duration_ms=now_ms - since_ms))
+    evidence = Evidence(cause, _label(main_kind.stream, main_kind.typical_class), duration_ms=now_ms - since_ms)
+    damage = () if cause is ServiceCause.NOT_OBSERVED else tuple(map(_as_defect, state.stopped))
+    return Recovery(evidence, damage=damage)
 
 
-def _keeps_getting_errors(seconds: Sequence[Second], start_ms: int) -> bool:
-    """Return whether replies of one size began with a fault, and still come. To the kinds, errors look like work."""
+def _find_refused_writes(seconds: Sequence[Second], fault: FaultPeriod) -> Evidence | None:
+    """Return the evidence that the service goes on writing to read-only connections, whatever it tells its clients.
 
-    def received_classes(after_ms: int, until_ms: int) -> Counter[int]:
-        """Count the seconds with each size that is too large for an empty reply."""
-        return Counter(
-            messages.size_class
-            for second in between(seconds, after_ms, until_ms)
-            for messages in second.link().messages
-            if not (messages.is_sent or messages.in_handshake) and messages.size_class > _ENCRYPTED_PING_CLASS
-        )
-
+    The proxy has counted the refusals, but not which of the other calls repeat them. A service that has opened no
+    connection, or has made too few other calls, cannot have repeated them, unless it has turned to another server.
+    """
     now_ms = seconds[-1].end_ms
-    usual_classes = received_classes(0, start_ms - SECOND_MS)
-    new_classes = received_classes(start_ms, start_ms + _ERROR_WINDOW_MS).keys() - usual_classes.keys()
-    recent_classes = received_classes(now_ms - _ERROR_WINDOW_MS, now_ms)
-    return any(recent_classes[number] >= _RESUMED_SLOTS for number in new_classes)
+    under_fault = between(seconds, fault.start_ms)
+    recent = between(under_fault, now_ms - _FIRST_WRITE_MS)
+    refused = sum(second.activity.refused_calls for second in under_fault)
+    recently_refused = sum(second.activity.refused_calls for second in recent)
+    # A pool that discards a connection at its first error finds its old connections one by one.
+    may_be_discarding = refused <= _REFUSALS_PER_CONNECTION * _connections_before(seconds, fault)
+    if not recently_refused or (may_be_discarding and not has_closed_no_connection(seconds, fault)):
+        return None
+    has_new_connections = any(second.link().attempts for second in under_fault)
+    has_other_calls = 2 * sum(second.activity.accepted_calls for second in recent) >= recently_refused
+    has_other_server = 2 * _calls_to_new_servers(recent, between(seconds, 0, fault.start_ms)) >= recently_refused
+    may_have_repeated = (has_new_connections and has_other_calls) or has_other_server
+    is_certain = refused > _REFUSALS_PER_CONNECTION and not may_have_repeated
+    cause = ServiceCause.KEPT_READ_ONLY_CONNECTIONS if is_certain else ServiceCause.WRITES_MAY_BE_LOST
+    return Evidence(cause, count=refused, duration_ms=now_ms - fault.start_ms)
+
+
+def _calls_to_new_servers(recent: Sequence[Second], earlier: Sequence[Second]) -> int:
+    """Return the number of recent calls to servers that got none in the earlier seconds, such as a fallback."""
+    known = {(link.role, link.port) for second in earlier for link in second.activity.links if link.calls}
+    links = (link for second in recent for link in second.activity.links if link.role is LinkRole.SERVER)
+    return sum(link.calls for link in links if (link.role, link.port) not in known)
+
+
+def find_slow_server(recent: Sequence[Second], baseline: Sequence[Second]) -> int | None:
+    """Return the longest wait for a server that is much slower than before, in milliseconds, or None if none is.
+
+    A server does not count if it gets more calls for each request, since the service's retries may be overloading it.
+    """
+    links = {Link(link.role, link.port) for second in recent for link in second.activity.links}
+    for link in sorted(link for link in links if link.role is not LinkRole.CLIENTS):
+        usual_ms = max(second.link(*link).longest_wait_ms for second in baseline)
+        waits_ms = [second.link(*link).longest_wait_ms for second in recent if second.link(*link).longest_wait_ms]
+        slow_seconds = sum(wait_ms > _SLOW_MARGIN_MS + _SLOW_FACTOR * usual_ms for wait_ms in waits_ms)
+        is_slow = slow_seconds >= max(_RESUMED_SLOTS, len(waits_ms) / 2)
+        if is_slow and _calls_per_request(link, recent) < _RETRY_FACTOR * _calls_per_request(link, baseline):
+            return max(waits_ms)
+    return None
+
+
+def _calls_per_request(link: Link, seconds: Sequence[Second]) -> float:
+    """Return the calls for each request. An attempt to connect is left out, since a timeout calls for a new one."""
+    messages = sum(second.link(*link).calls - second.link(*link).attempts for second in seconds)
+    return messages / max(1, sum(route.ended for second in seconds for route in second.activity.routes))
+
+
+def is_dependency_unused(recent: Sequence[Second], usual: WorkBaseline) -> bool:
+    """Return whether the service used to send calls to the dependency, and now sends heartbeats at most."""
+    kinds = [kind for kind in usual.kinds if kind.stream == Stream(_DEPENDENCY, is_sent=True)]
+    traffic = _traffic(recent)
+    is_silent = [not kind.busy_slots(traffic) for kind in kinds if kind.typical_class > _PING_CLASS]
+    return bool(is_silent) and all(is_silent) and _DEPENDENCY in usual.polled_links
+
+
+def min_calls_of_worker(baseline: Sequence[Second]) -> int:
+    """Return how many calls outside of requests would show steady work in a baseline, in addition to its heartbeats."""
+    sent = (counts for second in baseline for counts in second.link().messages if counts.is_sent)
+    return _STEADY_SLOTS + _total(counts for counts in sent if counts.size_class <= _PING_CLASS)
+
+
+def is_repaired(defect: StoppedWork, seconds: Sequence[Second]) -> bool:
+    """Return whether a kind of message that an earlier task has left silent is back.
+
+    A defect of a server's link without a port concerns the dependency of that task, which may be any server here.
+    """
+    traffic = _traffic(seconds)
+    is_any_server = defect.role is LinkRole.SERVER and not defect.port
+    size_classes = frozenset(range(defect.first_size_class, defect.last_size_class + 1))
+    for link in traffic:
+        # The dependency has no port, so it may be the server that was an ordinary one in that task.
+        may_be_server = defect.role is LinkRole.SERVER and (link == _DEPENDENCY or is_any_server)
+        if link == (defect.role, defect.port) or (may_be_server and link.role is not LinkRole.CLIENTS):
+            kind = Kind(Stream(link, defect.is_sent), size_classes, includes_handshakes=True)
+            if len(kind.busy_slots(traffic)) >= _RESUMED_SLOTS:
+                return True
+    return False
+
+
+def _connections_before(seconds: Sequence[Second], fault: FaultPeriod) -> int:
+    return sum(second.link().open_connections for second in between(seconds, 0, fault.start_ms)[-1:])
 
 
 def holds_old_connections(second: Second, fault: FaultPeriod) -> bool:
@@ -355,9 +428,8 @@ def holds_old_connections(second: Second, fault: FaultPeriod) -> bool:
 
 def has_closed_no_connection(seconds: Sequence[Second], fault: FaultPeriod) -> bool:
     """Return whether all connections to the dependency from before a fault, and all later ones, are still open."""
-    connections_before = sum(second.link().open_connections for second in between(seconds, 0, fault.start_ms)[-1:])
     new_connections = sum(second.link().attempts for second in between(seconds, fault.start_ms))
-    has_all = seconds[-1].link().open_connections >= connections_before + new_connections
+    has_all = seconds[-1].link().open_connections >= _connections_before(seconds, fault) + new_connections
     return has_all and holds_old_connections(seconds[-1], fault)
 
 
@@ -443,13 +515,24 @@ class _AfterFault(NamedTuple):
         return ServiceCause.WORK_STOPPED
 
 
-def _label(kind: Kind) -> str:
-    """Return the name by which the user can recognize a kind, as that of a route or a process."""
+def _as_defect(kind: Kind) -> StoppedWork:
     role, port = kind.stream.link
+    return StoppedWork(role, port, kind.stream.is_sent, max(0, min(kind.size_classes)), max(kind.size_classes))
+
+
+def defect_label(defect: StoppedWork) -> str:
+    """Return the name of the kind of message that has stopped."""
+    stream = Stream(Link(defect.role, defect.port), defect.is_sent)
+    return _label(stream, (defect.first_size_class + defect.last_size_class) // 2)
+
+
+def _label(stream: Stream, typical_class: int) -> str:
+    """Return the name by which the user can recognize a kind, as that of a route or a process."""
+    role, port = stream.link
     counterparts = {
         LinkRole.DEPENDENCY: "the dependency",
-        LinkRole.SERVER: f"port {port}",
+        LinkRole.SERVER: f"port {port}" if port else "a server",
         LinkRole.CLIENTS: f"the clients of port {port}",
     }
-    direction = "to" if kind.stream.is_sent else "from"
-    return f"messages of about {smallest_size(kind.typical_class)} bytes {direction} {counterparts[role]}"
+    direction = "to" if stream.is_sent else "from"
+    return f"messages of about {smallest_size(typical_class)} bytes {direction} {counterparts[role]}"

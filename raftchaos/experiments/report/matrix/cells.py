@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.evaluation.active_intervals import merge_intervals
 from raftchaos.experiments.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceResult
 from raftchaos.experiments.results.dependency_matrix import (
@@ -41,6 +42,8 @@ _NO_OPEN_CONNECTION_CODE: Final = "noOpenConnection"
 _STAYED_DOWN_CODE: Final = "dependencyStayedDown"
 _INAPPLICABLE_CODE: Final = "errorsDoNotApply"
 _OTHER_TASKS_CODE: Final = "otherTasksActive"
+_LOG_DELAY_SECONDS: Final = 1
+"""The time by which a fault that ran in full may look shorter in the log."""
 _RecoveryDiagnosis = ProcessExited | NoReconnect | NoRecoveryUnderFault | SlowRecovery
 _OUTCOMES: Final = {
     ServiceResult.SURVIVED: CellOutcome.SURVIVED,
@@ -138,6 +141,8 @@ def _advice(report: TaskReport, outcome: CellOutcome) -> str | None:
         return fixes.run_alone()
     if observed is None:
         return None
+    if task.reason_category is ReasonCategory.UNHEALTHY_BASELINE:
+        return observed.advice if observed.cause is ServiceCause.STILL_BROKEN else None
     if task.verdict in (Verdict.PASSED, Verdict.FAILED):
         return observed.advice
     # A fault that could not be injected, or a confounder, is not cured by the advice for what was observed.
@@ -170,10 +175,13 @@ def _audit_results(report: TaskReport) -> set[bool]:
 
 def _outage_seconds(position: CellPosition, report: TaskReport) -> float | None:
     is_long_outage = position.fault is FaultKind.DOWN and position.dependency is not None
-    has_begun = any(run.active_ms for step in report.task.steps for run in step.runs)
-    if report.experiment is None or not (is_long_outage and has_begun):
+    runs = [run for step in report.task.steps[:1] for run in step.runs if run.active_ms]
+    if report.experiment is None or not (is_long_outage and runs):
         return None
-    return report.experiment.steps[0].duration_seconds
+    intervals = merge_intervals((run.active_ms, run.faults_ended_ms) for run in runs)
+    seconds = max(end_ms - start_ms for start_ms, end_ms in intervals) / 1000
+    planned_seconds = report.experiment.steps[0].duration_seconds
+    return planned_seconds if seconds > planned_seconds - _LOG_DELAY_SECONDS else max(1, round(seconds))
 
 
 def _why_unknown(report: TaskReport) -> CellFinding:
@@ -212,6 +220,8 @@ def _judge_passed(position: CellPosition, report: TaskReport) -> tuple[CellOutco
     is_instance_cut_off = position.dependency is None
     if observed and observed.restarts:
         return CellOutcome.DEGRADED, CellFinding.RESTARTED
+    if observed and observed.cause is ServiceCause.DEPENDENCY_AVOIDED:
+        return CellOutcome.DEGRADED, CellFinding.DEPENDENCY_AVOIDED
     if any(_has_failed(report, probe) for probe in outside_checks):
         return CellOutcome.DEGRADED, CellFinding.SLOW_FAILOVER if is_instance_cut_off else None
     if has_instance_failed:

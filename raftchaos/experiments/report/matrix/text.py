@@ -191,7 +191,10 @@ def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for e
         case CellFinding.LOST_WRITES:
             return fixes.keep_jobs(dependency)
         case CellFinding.UNHEALTHY_BEFORE:
-            return f"Repair or restart {service}. If it is healthy, correct the `steadyState` of {cell.experiment}."
+            check = f"If it is healthy, correct the `steadyState` of {cell.experiment}."
+            return fix or f"Repair or restart {service}. {check}"
+        case CellFinding.DEPENDENCY_AVOIDED:
+            return fix
         case CellFinding.DEPENDENCY_STAYED_DOWN:
             return f"Check now that {dependency} is running, and start it if it is not. Then check {service}."
         case CellFinding.SLOW_BEFORE:

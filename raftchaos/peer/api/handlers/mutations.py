@@ -64,6 +64,7 @@ from raftchaos.experiments.results.tasks import (
     RerunBody,
     TaskBody,
 )
+from raftchaos.experiments.state.probe_assignment import place_loopback_probes
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.state.schedules import Schedule
 from raftchaos.experiments.state.secrets import concealer_of
@@ -109,7 +110,7 @@ async def submit_and_respond(context: Context, task: str, orchestration: Resolve
         )
     with _concealing_errors(concealer_of(orchestration, ())):
         if not already_exists:
-            orchestration = await look_up_objectives(context, orchestration)
+            orchestration = await complete_probes(context, orchestration)
             orchestration = await context.services.resolve_pods(orchestration)
             await _refuse_unreachable_limits(context, orchestration)
         await context.services.check_targets(task, orchestration)
@@ -134,8 +135,9 @@ async def _refuse_unreachable_limits(context: Context, orchestration: ResolvedOr
             await context.services.preview_metrics(orchestration)
 
 
-async def look_up_objectives(context: Context, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
-    """Return the experiment with the objectives that it names. Raises Refused if one cannot serve as a probe."""
+async def complete_probes(context: Context, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
+    """Return the experiment with its probes' nodes and objectives. Raises Refused if an objective is no probe."""
+    orchestration = place_loopback_probes(orchestration, context.services.state.nodes)
     if not orchestration.names_objectives:
         return orchestration
     # The objective may just have been saved through another peer.
@@ -160,7 +162,7 @@ async def _dry_run(context: Context, orchestration: ResolvedOrchestration) -> Pr
     # A node's checks of an experiment might run as root, so a read-only viewer must not be able to trigger them.
     is_operator = caller is not None and caller.allows(Role.OPERATOR)
     try:
-        orchestration = await look_up_objectives(context, orchestration)
+        orchestration = await complete_probes(context, orchestration)
         if is_operator:
             orchestration = await context.services.resolve_pods(orchestration)
         elif orchestration.targets_pods:
@@ -430,6 +432,7 @@ async def rerun(context: Context, request: web.Request) -> web.StreamResponse:
         orchestration = state.tasks[task_id].orchestration
     else:
         orchestration = await _fetch_finished_experiment(context, task_id)
+    orchestration = replace(orchestration, repaired_services=())  # The first task may have broken them again.
     if body.seed == "new":
         orchestration = replace(orchestration, seed=secrets.randbelow(MAX_SEED + 1))
     return await submit_and_respond(context, body.id or f"{orchestration.name}-{secrets.token_hex(4)}", orchestration)

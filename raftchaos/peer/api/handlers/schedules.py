@@ -34,7 +34,7 @@ from raftchaos.experiments.results.tasks import ScheduleBody
 from raftchaos.experiments.spec.cron import next_due_ms
 from raftchaos.experiments.state.schedules import Freeze, Schedule, ScheduleTiming
 from raftchaos.peer.api.context import Context, await_write, json_response, read_state
-from raftchaos.peer.api.handlers.mutations import look_up_objectives, resolve_submission, submit_and_respond
+from raftchaos.peer.api.handlers.mutations import complete_probes, resolve_submission, submit_and_respond
 from raftchaos.peer.api.requests import parse_body, validate_task_id
 
 _MAX_UPCOMING_TIMES: Final = 5
@@ -63,7 +63,7 @@ async def save(context: Context, request: web.Request) -> web.StreamResponse:
     if new_schedule is None:
         raise UsageError("the document has no schedule", hint="to run it now, send it to POST /tasks")
     # This only reports a wrong name early. Each firing looks the objectives up again.
-    await look_up_objectives(context, new_schedule.orchestration)
+    await complete_probes(context, new_schedule.orchestration)
     if not body.may_replace:
         await await_write(context, context.services.read_barrier())
         _check_name_is_free(context.services.state.schedules.get(new_schedule.name), new_schedule)

@@ -92,6 +92,15 @@ def test_there_is_no_third_attempt(driver: StateMachineDriver) -> None:
     assert_reason(result.explanation, StepFailed, run_reason=NOT_ACTIVE_IN_TIME)
 
 
+@pytest.mark.parametrize("late_attempts", [1, 2])
+def test_a_service_that_a_late_attempt_has_broken_fails(driver: StateMachineDriver, late_attempts: int) -> None:
+    driver.nodes["n1"].late_injections = late_attempts
+    submit(driver)
+    driver.until(lambda: not driver.nodes["n1"].late_injections)
+    driver.answers["answers"] = PROBE_FAILED
+    assert driver.finish("t").verdict == "failed"
+
+
 def test_each_node_of_a_sequential_task_has_its_own_second_attempt(driver: StateMachineDriver) -> None:
     driver.nodes["n2"].late_injections = 1
     be_late(driver, mode="sequential", targets=BOTH)
@@ -122,7 +131,7 @@ def test_a_service_can_fail_the_second_attempt(driver: StateMachineDriver) -> No
     assert driver.finish("t").verdict == "failed"
 
 
-@pytest.mark.parametrize(("after_seconds", "for_seconds"), [(0, 0.5), (8, 0.5), (0, 200)])
+@pytest.mark.parametrize(("after_seconds", "for_seconds"), [(0, 0.5), (8, 0.5), (0, 20)])
 @pytest.mark.parametrize("backoff_seconds", [None, 1.0])
 def test_a_service_that_has_suffered_gets_no_second_attempt(
     driver: StateMachineDriver, after_seconds: float, for_seconds: float, backoff_seconds: float | None

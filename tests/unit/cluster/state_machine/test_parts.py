@@ -38,6 +38,7 @@ from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import MultiStepExposure, NotCheckedDuringFaults
 from raftchaos.experiments.state import targeting
 from raftchaos.experiments.state.cells import MAX_CELLS_BYTES
+from raftchaos.experiments.state.damage import MAX_DAMAGE_BYTES
 from raftchaos.experiments.state.evaluation import Evaluation
 from raftchaos.experiments.state.nodes import Node, NodeStatus
 from raftchaos.experiments.state.progress import Progress, SlotState, slot_state, slots
@@ -174,7 +175,7 @@ def test_the_largest_state_fits_a_snapshot() -> None:
         notices={f"{index}": _largest_notice(index) for index in range(limits.MAX_PENDING_NOTICES)},
     )
     packed = snapshot.pack(snapshot.Snapshot(2**60, state, cache))
-    assert len(packed) + limits.MAX_ACTIVE_STATE_BYTES + MAX_CELLS_BYTES <= MAX_SNAPSHOT_BYTES
+    assert len(packed) + limits.MAX_ACTIVE_STATE_BYTES + MAX_CELLS_BYTES + MAX_DAMAGE_BYTES <= MAX_SNAPSHOT_BYTES
 
 
 def _largest_notice(index: int) -> Notice:

@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 from msgspec.structs import replace
 
+from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
@@ -33,6 +34,7 @@ from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
 from raftchaos.experiments.state.cells import CellHistory
+from raftchaos.experiments.state.damage import Damage
 from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.experiments.state.probe_counts import CountsDuringFaults
@@ -424,6 +426,8 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     Survival: st.sampled_from(["survived", "broke", "unclear", "maybe"]),
     FinishedTask: st.builds(_summary, st.sampled_from("abc"), st.sampled_from(TaskStatus), _TEXT | st.just("x" * 5000)),
     CellHistory: st.tuples(st.none() | st.tuples(st.sampled_from("abc"), st.just(1), st.just("failed"), _TEXT)),
+    tuple[Damage, ...]: st.lists(st.tuples(_TEXT, _TEXT, _TEXT, st.none(), st.just([["missingProcesses", 1]]))),
+    Catalog | None: st.none(),
     Evaluation: st.fixed_dictionaries({"broken": _REASONS}),
     ProbeFailure | None: st.sampled_from([None, to_plain(STATUS_503)]),
     SteadyStateReason | None: st.none() | _REASONS,

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.common.runs import REDIRECT_ITERATION, RunId, RunStatus
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.evaluation.reach import ReachEvaluator, ReachResult
 from raftchaos.experiments.evaluation.samples import CallTimings
@@ -21,6 +21,7 @@ from raftchaos.experiments.reasons.execution import (
 )
 from raftchaos.experiments.state.dependency_calls import DependencyUse
 from raftchaos.experiments.state.evaluation import Evaluation
+from raftchaos.experiments.state.redirects import RedirectState
 from raftchaos.experiments.state.runs import Run
 from raftchaos.experiments.validation.loader import parse_submission
 from raftchaos.probes.traffic.call_log import CallLog, CallSlot, RequestPeriod
@@ -276,3 +277,23 @@ def test_without_the_data_of_one_node_a_use_can_be_shown_but_not_ruled_out(
     experiment.report_calls(calls_ms)
     (calls,), _ = experiment.evaluate()
     assert (calls.use, calls.calls_per_request) == (expected, None)
+
+
+@pytest.mark.parametrize("is_called_by_page", [True, False])
+def test_under_a_redirect_the_calls_of_a_worker_do_not_count_for_a_page(is_called_by_page: bool) -> None:
+    calls = {"service": "shop", "dependency": "redis"}
+    step = {"name": "one", "scenario": "reset_peer", "durationSeconds": 20, "parameters": calls}
+    document = {"steadyState": [PAGE], "steps": [step], "safety": {"allow": ["closeDatabaseConnections"]}}
+    header = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "reach"}}
+    experiment = Experiment()
+    task = replace(experiment.task, orchestration=parse_submission({**header, "spec": document}, "test"))
+    task = replace(task, redirect=RedirectState())
+    experiment.evaluator = ReachEvaluator(task.orchestration)
+    experiment.report_requests()
+    experiment.report_calls(calls_of_requests() if is_called_by_page else POLLS_MS, proxy="shop:redis")
+    fault = Run(RunId("t", 1, 0, "n2", 1), RunStatus.SUCCEEDED, "n2", active_ms=FAULT_MS, ended_ms=END_MS)
+    redirect_id = RunId("t", REDIRECT_ITERATION, 0, "n2", 1)
+    redirect = Run(redirect_id, RunStatus.ACTIVE, "n2", targets=("proxy:shop:redis",), active_ms=90_000)
+    unused = DependencyNotUsed("reset_peer", "one", NameSample(("redis",), 1), NameSample(("GET /issues",), 1))
+    reach = experiment.evaluator.evaluate(task, [fault, redirect], experiment.nodes).reach
+    assert reach == (None if is_called_by_page else unused)

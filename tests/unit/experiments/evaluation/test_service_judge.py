@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -96,7 +97,8 @@ LONG_POLL = activity(page(), page("GET /events", good=1, slowest_ms=30_000, pend
 FLAKY = every(4, activity(page(good=1, server_errors=1), CALLS), SHOP)
 REFUSED = link(role=LinkRole.CLIENTS, port=80, attempts=1, refused=1, is_http=True)
 ACCEPTED = activity(page(), CALLS, link(role=LinkRole.CLIENTS, port=80, attempts=1, is_http=True))
-HEARTBEATS = activity(link((6,), (7,)))
+PINGS = link((6,), (7,))
+HEARTBEATS = activity(PINGS)
 TWO_THREADS = activity(link((6, 30), (7, 200), open_connections=2))
 SUBSCRIBER = activity(link(received=(80,)))
 CONNECTED = activity(link())
@@ -114,6 +116,19 @@ CACHED_BESIDE_A_POLL = activity(page(good=10, with_calls=1), POLL, CALLS)
 CHAT = activity(page("GET /events", good=1, with_calls=0, total_ms=900, slowest_ms=900), link(received=(80,)))
 RARE_ERROR = activity(page(), page("POST /orders", good=0, with_calls=1, server_errors=1), CALLS)
 RARE_SUCCESS = activity(page(), page("POST /orders", good=1, with_calls=1), CALLS)
+LAST = {"is_last_recovery": True}
+SLOW = {"total_ms": 4000, "slowest_ms": 2000}
+FAILED = {"good": 0, "server_errors": 2}
+ONE_ERROR = activity(page(good=1, server_errors=1), CALLS)
+BUSY_CALLS = link((40,) * 30, (60,) * 30)
+SHOP_WITH_THREAD = activity(page(), CALLS, background_calls=1)
+ON_OLD_CONNECTION = activity(page(), link((40,), (60,), **OLD))
+HIDING_REFUSALS = replace(ON_OLD_CONNECTION, refused_calls=1)
+
+
+def beside_shop(route: str = "GET /about", **changes: Any) -> ServiceActivity:
+    """Return a second of the shop with a further route, which by default makes no calls."""
+    return activity(page(), page(route, **{"with_calls": 0, **changes}), CALLS)
 
 
 def worker_exit(status: int | None) -> Phase:
@@ -155,6 +170,27 @@ FAILURES = {
         Cause.ANSWERS_FAILED,
     ),
     "an optional dependency is waited for": (Sample(SHOP, LATE, SHOP, 15, expectations=OPTIONAL), Cause.ANSWERS_LATE),
+    "a page waits for the threads of another": (
+        Sample(beside_shop(), beside_shop(**SLOW), beside_shop(), 15),
+        Cause.UNRELATED_ROUTE_SUFFERED,
+    ),
+    "a page is rejected for the sake of another": (
+        Sample(beside_shop(), beside_shop(**FAILED), beside_shop(), 15),
+        Cause.UNRELATED_ROUTE_SUFFERED,
+    ),
+    "a cache keeps the errors of some keys": (
+        Sample(SHOP, FAILING_SHOP, every(7, ONE_ERROR, SHOP), expectations=LAST, before_seconds=50),
+        Cause.STILL_FAILING,
+    ),
+    "a cache keeps the errors of a few keys": (
+        Sample(SHOP, FAILING_SHOP, every(16, ONE_ERROR, SHOP), expectations=LAST, before_seconds=101),
+        Cause.STILL_FAILING,
+    ),
+    "its retries keep the dependency slow": (
+        Sample(SHOP, FAILING_SHOP, activity(page(**SLOW), link((40, 40, 40), (60,), longest_wait_ms=2000))),
+        Cause.STILL_FAILING,
+    ),
+    "it stays slow beside a fast dependency": (Sample(SHOP, FAILING_SHOP, LATE), Cause.STILL_FAILING),
     # Processes
     "it exits": (Sample(WORKER, switch(activity(processes=0, ended=exited()), 1, DEAD), DEAD), Cause.EXITED),
     "a worker process crashes for good": (Sample(POOL, worker_exit(1), SMALLER_POOL), Cause.EXITED),
@@ -176,7 +212,7 @@ FAILURES = {
         Sample(every(12, SUBSCRIBER, CONNECTED), activity(), activity()),
         Cause.NOT_RECONNECTED,
     ),
-    "a page no longer stores anything": (Sample(SHOP, CACHED, CACHED), Cause.NOT_RECONNECTED),
+    "a thread stops with the calls of the pages": (Sample(SHOP_WITH_THREAD, CACHED, CACHED), Cause.NOT_RECONNECTED),
     # Under the fault. The revert repairs each of these.
     "a subscriber has no keep-alive": (
         Sample(SUBSCRIBER, activity(link(**OLD)), SUBSCRIBER, 130, FAILOVER),
@@ -187,7 +223,15 @@ FAILURES = {
         Cause.KEPT_DEAD_CONNECTIONS,
     ),
     "a worker keeps a read-only connection": (
-        Sample(WORKER, activity(link((30,), (56, 200), **OLD)), WORKER, 130, READ_ONLY, PROXIED),
+        Sample(WORKER, activity(link((30,), (56, 200), **OLD), refused_calls=1), WORKER, 130, READ_ONLY, PROXIED),
+        Cause.KEPT_READ_ONLY_CONNECTIONS,
+    ),
+    "a page confirms the writes that were refused": (
+        Sample(SHOP, HIDING_REFUSALS, SHOP, 130, READ_ONLY, PROXIED),
+        Cause.KEPT_READ_ONLY_CONNECTIONS,
+    ),
+    "a page confirms a rare write that was refused": (
+        Sample(SHOP, every(25, HIDING_REFUSALS, ON_OLD_CONNECTION), SHOP, 130, READ_ONLY, PROXIED),
         Cause.KEPT_READ_ONLY_CONNECTIONS,
     ),
     "a pool keeps read-only connections": (
@@ -242,7 +286,71 @@ SOUND = {
         Cause.TOO_FEW_REQUESTS,
     ),
     "the clients leave": (Sample(SHOP, FAILING_SHOP, activity()), Cause.TOO_FEW_REQUESTS),
+    "an unrelated page is late for a moment": (
+        Sample(beside_shop(), switch(beside_shop(**SLOW), 4, beside_shop()), beside_shop(), 15),
+        Cause.ANSWERS_LATE,
+    ),
+    "the cache of a page expires": (
+        Sample(beside_shop(), beside_shop(**SLOW, with_calls=2, with_prompt_calls=2), beside_shop(), 15),
+        Cause.ANSWERS_LATE,
+    ),
+    "the cache of a page expires, and a breaker opens": (
+        Sample(
+            beside_shop(),
+            every(10, beside_shop(**FAILED, with_calls=2, with_prompt_calls=2), beside_shop(**FAILED)),
+            beside_shop(),
+            65,
+        ),
+        Cause.ANSWERS_FAILED,
+    ),
+    "a page that seldom misses its cache fails": (
+        Sample(every(4, beside_shop(with_calls=1), beside_shop()), beside_shop(**FAILED), beside_shop(), 15),
+        Cause.ANSWERS_FAILED,
+    ),
+    "the misses of a busy page meet an open breaker": (
+        Sample(
+            activity(page(), page("GET /about", good=20, with_calls=4, total_ms=200), BUSY_CALLS),
+            activity(page(), page("GET /about", good=16, server_errors=4, with_calls=0, total_ms=200)),
+            activity(page(), page("GET /about", good=20, with_calls=4, total_ms=200), BUSY_CALLS),
+            15,
+        ),
+        Cause.ANSWERS_FAILED,
+    ),
+    "a health check reports the dependency": (
+        Sample(beside_shop("GET /ready"), beside_shop("GET /ready", **FAILED), beside_shop("GET /ready"), 15),
+        Cause.ANSWERS_FAILED,
+    ),
+    "its usual errors go on": (
+        Sample(FLAKY, FAILING_SHOP, FLAKY, expectations=LAST, after_seconds=35),
+        Cause.ANSWERS_FAILED,
+    ),
+    "a short baseline has missed its usual errors": (
+        Sample(SHOP, FAILING_SHOP, every(12, ONE_ERROR, SHOP), expectations=LAST),
+        Cause.TOO_FEW_REQUESTS,
+    ),
+    "a pool finds its broken connections one by one": (
+        Sample(SHOP, FAILING_SHOP, lambda age: ONE_ERROR if age < 50 and age % 3 == 0 else SHOP, expectations=LAST),
+        Cause.ANSWERS_FAILED,
+    ),
+    "a breaker opens for 88 s after the last fault": (
+        Sample(SHOP, FAILING_SHOP, switch(FAILING_SHOP, 88, SHOP), expectations=LAST),
+        Cause.ANSWERS_FAILED,
+    ),
+    "only the upstream of a gateway is slow": (
+        Sample(SHOP, FAILING_SHOP, activity(page(**SLOW), link((40,), (60,), longest_wait_ms=2000))),
+        Cause.SERVER_SLOW,
+    ),
+    "it avoids its cache": (Sample(SHOP, CACHED, CACHED), Cause.DEPENDENCY_AVOIDED),
+    "it avoids its cache, but sends heartbeats": (
+        Sample(activity(page(), link((6, 40), (7, 60)), background_calls=1), CACHED, activity(*CACHED.routes, PINGS)),
+        Cause.DEPENDENCY_AVOIDED,
+    ),
     # Evidence for "survived"
+    "the end of an answer was not seen": (
+        Sample(SHOP, activity(page(unverified=1), CALLS), SHOP, 15),
+        Cause.WORK_RESUMED,
+    ),
+    "the only fault began late": (Sample(SHOP, SHOP, SHOP, 15, PeriodKind.LATE), Cause.FAULT_NOT_MET),
     "the page is cached": (Sample(CACHED, CACHED, CACHED, 15), Cause.FAULT_NOT_MET),
     "only a thread calls the optional dependency": (
         Sample(
@@ -307,7 +415,7 @@ SOUND = {
     ),
     "its messages have other sizes": (Sample(WORKER, RECONNECTING, activity(link((90,), (900,)))), Cause.WORK_NOT_SEEN),
     "its encrypted clients leave": (Sample(TLS_SERVER, RECONNECTING, activity()), Cause.WORK_NOT_SEEN),
-    "a cache has filled": (Sample(activity(page(with_calls=1), CALLS), CACHED, CACHED), Cause.WORK_NOT_SEEN),
+    "a cache has filled": (Sample(activity(page(with_calls=1), CALLS), CACHED, CACHED), Cause.DEPENDENCY_AVOIDED),
     "a rare event does not come": (
         Sample(every(12, SUBSCRIBER, CONNECTED), activity(), CONNECTED),
         Cause.WORK_NOT_SEEN,
@@ -332,7 +440,7 @@ SOUND = {
     "a worker keeps only an idle read-only connection": (
         Sample(
             WORKER,
-            switch(activity(link((30,), (56,), **OLD)), 4, activity(link((30,), (200,), **OLD))),
+            switch(activity(link((30,), (56,), **OLD), refused_calls=1), 4, activity(link((30,), (200,), **OLD))),
             WORKER,
             35,
             READ_ONLY,
@@ -359,6 +467,79 @@ def test_a_sound_service_does_not_fail_and_gets_only_the_claim_that_was_seen(nam
     sample, cause = SOUND[name]
     finding = judge(sample).finding
     assert (finding.cause, finding.is_failure) == (cause, False)
+
+
+@pytest.mark.parametrize(
+    ("open_connections", "refusing_seconds", "cause"),
+    [(2, 130, Cause.WRITES_MAY_BE_LOST), (2, 20, None), (1, 2, None)],
+    ids=["it may repeat them", "it stops using the old connection", "it discards one of its old connections"],
+)
+def test_refused_writes_prove_nothing_beside_a_new_connection(
+    open_connections: int, refusing_seconds: int, cause: Cause | None
+) -> None:
+    def under_fault(age: int) -> ServiceActivity:
+        calls = link((40,), (60,), attempts=int(age == 0), open_connections=open_connections, **OLD)
+        return activity(page(), calls, refused_calls=int(age < refusing_seconds), accepted_calls=1)
+
+    judgment = judge(Sample(SHOP, under_fault, SHOP, 130, READ_ONLY, PROXIED, after_seconds=0))
+    assert (judgment.objection and judgment.objection.cause, judgment.finding.is_failure) == (cause, False)
+
+
+def test_refused_writes_prove_nothing_if_the_service_turns_to_another_server() -> None:
+    fallback = link((40,), (60,), role=LinkRole.SERVER, port=5672)
+    under_fault = replace(HIDING_REFUSALS, links=(*HIDING_REFUSALS.links, fallback))
+    finding = judge(Sample(SHOP, under_fault, SHOP, 130, READ_ONLY, PROXIED, after_seconds=0)).finding
+    assert (finding.cause, finding.is_failure) == (Cause.WRITES_MAY_BE_LOST, False)
+
+
+@pytest.mark.parametrize(
+    ("service", "seconds"),
+    [(SHOP, 101), (FLAKY, 26), (activity(page(good=1), CALLS), 26)],
+    ids=["sound", "flaky", "rare"],
+)
+def test_without_a_dependency_the_baseline_waits_for_a_flawless_route(service: Phase, seconds: int) -> None:
+    expectations = Expectations("shop", None)
+    assert judge_service(records((service, seconds - 1)), (), expectations).objection is not None
+    assert judge_service(records((service, seconds)), (), expectations).objection is None
+
+
+def test_a_route_with_usual_errors_is_seldom_blamed_for_them() -> None:
+    generator = random.Random(1)
+
+    def flaky(_: int) -> ServiceActivity:
+        errors = sum(generator.random() < 0.05 for _ in range(2))
+        return activity(page(good=2 - errors, server_errors=errors), CALLS)
+
+    failures = [judge(Sample(flaky, FAILING_SHOP, flaky, expectations=LAST)).finding.is_failure for _ in range(300)]
+    assert sum(failures) <= 1
+
+
+BROKEN = {
+    "a thread": (TWO_THREADS, HEARTBEATS),
+    "a route": (beside_shop(), beside_shop(**FAILED)),
+    "a slow route": (SHOP, LATE),
+    "a process": (POOL, worker_exit(1)),
+}
+
+
+@pytest.mark.parametrize("name", BROKEN)
+def test_a_service_that_was_left_broken_is_no_baseline(name: str) -> None:
+    healthy, broken = BROKEN[name]
+    damage = judge(Sample(healthy, RECONNECTING, broken)).damage
+    expectations = Expectations("shop", "redis", earlier_damage=damage)
+    assert judge_service(records((broken, 95)), (), expectations).objection.cause is Cause.STILL_BROKEN
+    assert judge_service(records((healthy, 30)), (), expectations).objection is None
+
+
+@pytest.mark.parametrize("name", ["it avoids its cache", "only the upstream of a gateway is slow", "a worker goes on"])
+def test_a_service_that_is_not_broken_leaves_no_damage(name: str) -> None:
+    assert judge(SOUND[name][0]).damage == ()
+
+
+def test_the_end_of_a_redirect_does_not_make_a_silent_worker_recover() -> None:
+    switches = [FaultPeriod(None, at_ms, at_ms + 1000, PeriodKind.SWITCH) for at_ms in (30_000, 130_000)]
+    judgment = judge_service(records((WORKER, 30), (activity(), 200)), switches, Expectations("shop", "redis"))
+    assert judgment.finding.cause is Cause.NOT_RECONNECTED
 
 
 def test_a_restart_is_counted_whatever_the_cause_is() -> None:

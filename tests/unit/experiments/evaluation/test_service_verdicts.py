@@ -3,16 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.task_summary import FinishedTask
+from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.evaluation.causes.confounders import find_confounder
 from raftchaos.experiments.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.experiments.evaluation.service.findings import with_service_finding
+from raftchaos.experiments.reasons.assertions import DefectiveWrites, JobsNotDone, WritesVerified
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.experiments.reasons.steady_state import NotRecoveredUnderFault
+from raftchaos.experiments.state.evaluation import Evaluation, StoredAssertionResult
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
@@ -26,10 +34,11 @@ from tests.support.core.state_machine_driver import (
     probe,
     step,
 )
-from tests.support.service_records import FAILING_SHOP, RECONNECTING, SHOP, WORKER, activity, exited, link, page
+from tests.support.service_records import CALLS, FAILING_SHOP, RECONNECTING, SHOP, WORKER, activity, exited, link, page
 
 AROUND_FAULTS = (ProbePhase.BEFORE, ProbePhase.AFTER)
-SERVICE_PROBE = ResolvedProbe("shop", "service", {"dependency": "redis"}, {}, AROUND_FAULTS, SourcePolicy.TARGETS)
+WATCHED = {"service": "shop", "dependency": "redis"}
+SERVICE_PROBE = ResolvedProbe("shop", "service", WATCHED, {}, AROUND_FAULTS, SourcePolicy.TARGETS)
 FAILOVER = step("failover", 240, faults=(ResolvedFault("latency", {}, until_recovered=True),))
 
 Behavior = Callable[["ObservedDriver"], ServiceActivity]
@@ -38,16 +47,22 @@ Behavior = Callable[["ObservedDriver"], ServiceActivity]
 class ObservedDriver(StateMachineDriver):
     """A cluster of one node, which runs one task and observes a service that behaves as a function says."""
 
-    def __init__(self, behavior: Behavior, *steps: ResolvedStep) -> None:
+    def __init__(self, behavior: Behavior, *steps: ResolvedStep, **changes: Any) -> None:
         super().__init__(nodes=1, check_all=False)
         self.behavior = behavior
         self.samples: list[TaskSample] = []
-        self.accept("t", orchestration("parallel", *steps, steady_state=(SERVICE_PROBE,), recovery_timeout_seconds=90))
+        self.begin("t", *steps, **changes)
+
+    def begin(self, task: str, *steps: ResolvedStep, **changes: Any) -> None:
+        """Submit the task that gets the samples from now on."""
+        self.observed_task = task
+        fields = {"steady_state": (SERVICE_PROBE,), "recovery_timeout_seconds": 90, **changes}
+        self.accept(task, orchestration("parallel", *steps, **fields))
 
     def observe(self) -> None:
         if self.now_ms % 1000 == 0:
             sample = ProbeSample(self.now_ms, ((0, 0),), service_activity=self.behavior(self))
-            self.samples.append(TaskSample("t", ProbeSource(0), sample))
+            self.samples.append(TaskSample(self.observed_task, ProbeSource(0), sample))
             self.services.on_samples(self.now_ms, self.state, "n1", self.samples[-1:])
 
 
@@ -67,6 +82,7 @@ def outcome(task: FinishedTask) -> tuple[str, ServiceCause | None]:
 
 
 CACHED = activity(page(with_calls=0))
+HEARTBEATS = activity(link((6,), (7,)))
 CRASHING = activity(page(good=0, cut_off=2), ended=exited())
 CASES = [
     (behaves(SHOP, SHOP, SHOP), "passed", ServiceCause.REQUESTS_WELL),
@@ -107,10 +123,106 @@ def test_an_instance_beyond_the_limit_is_not_ignored() -> None:
     assert "at most 64 instances" in repr(task.explanation)
 
 
-def test_a_busy_service_needs_little_more_time_than_its_baseline_and_its_fault() -> None:
-    driver = ObservedDriver(behaves(SHOP, FAILING_SHOP, SHOP), step("down", 15))
+@pytest.mark.parametrize(
+    ("requests_per_second", "during", "after_seconds"), [(20, FAILING_SHOP, 5), (2, SHOP, 5), (2, FAILING_SHOP, 33)]
+)
+def test_a_service_is_watched_for_longer_only_to_rule_out_remaining_errors(
+    requests_per_second: int, during: ServiceActivity, after_seconds: int
+) -> None:
+    shop = activity(page(good=requests_per_second, with_calls=requests_per_second), CALLS)
+    driver = ObservedDriver(behaves(shop, during, shop), step("down", 15))
+    assert driver.finish("t").verdict == "passed"
+    assert driver.now_ms - START_MS <= 1000 * (26 + 15 + after_seconds)
+
+
+@pytest.mark.parametrize(
+    ("late_attempts", "fatal_attempt", "expected"),
+    [
+        (1, 1, ("failed", ServiceCause.EXITED)),
+        (2, 2, ("failed", ServiceCause.EXITED)),
+        (1, 9, ("passed", ServiceCause.WORK_RESUMED)),
+        (2, 9, ("inconclusive", ServiceCause.WORK_RESUMED)),
+    ],
+)
+def test_the_damage_of_a_late_fault_counts_but_a_pass_needs_the_whole_step(
+    late_attempts: int, fatal_attempt: int, expected: tuple[str, ServiceCause]
+) -> None:
+    def behavior(driver: ObservedDriver) -> ServiceActivity:
+        attempts = sum(run.granted_ms > 0 for run in driver.state.runs_of("t"))
+        return activity(processes=0) if attempts >= fatal_attempt else WORKER
+
+    driver = ObservedDriver(behavior)
+    driver.nodes["n1"].late_injections = late_attempts
+    assert outcome(driver.finish("t")) == expected
+
+
+@pytest.mark.parametrize(
+    ("worker", "lost", "expected_cause", "is_lost"),
+    [
+        (activity(link()), 7, ServiceCause.WORK_STOPPED, False),
+        (activity(link()), 0, ServiceCause.PRODUCER_MAY_HAVE_PAUSED, False),
+        (WORKER, 7, ServiceCause.WORK_RESUMED, True),
+    ],
+)
+def test_the_missing_jobs_of_a_silent_worker_are_not_lost_but_show_that_it_has_stopped(
+    worker: ServiceActivity, lost: int, expected_cause: ServiceCause, is_lost: bool
+) -> None:
+    driver = ObservedDriver(behaves(WORKER, RECONNECTING, worker), step("down", 65))
+    driver.until(lambda: bool(driver.activated_runs) and fault_seconds(driver) is None)
+    series = driver.services._monitor_for(driver.state.tasks["t"]).service_series.values()
+    state = driver.state
     driver.finish("t")
-    assert driver.now_ms - START_MS <= 1000 * (26 + 15 + 5)
+    missing = DefectiveWrites(lost, (), 0, 0) if lost else None
+    audit = StoredAssertionResult("jobs", "audit", WritesVerified("jobs", 99, 0, 0, True, missing), passed=not lost)
+    evaluation = with_service_finding(Evaluation(assertions=(audit,)), state, state.tasks["t"], series, driver.now_ms)
+    (result,) = evaluation.assertions
+    assert (evaluation.service_finding.cause, result.passed is False) == (expected_cause, is_lost)
+    assert (result.reason == JobsNotDone("jobs", 7)) == (expected_cause is ServiceCause.WORK_STOPPED)
+
+
+STILL_BROKEN = ("inconclusive", ServiceCause.STILL_BROKEN)
+
+
+@pytest.mark.parametrize(
+    ("service", "watched", "repaired", "expected", "is_remembered"),
+    [
+        (HEARTBEATS, WATCHED, (), STILL_BROKEN, True),
+        (HEARTBEATS, {**WATCHED, "dependency": "postgres"}, (), STILL_BROKEN, True),
+        (HEARTBEATS, WATCHED, ("mail",), STILL_BROKEN, True),
+        (HEARTBEATS, WATCHED, ("shop",), ("inconclusive", ServiceCause.NO_TRAFFIC), False),
+        (WORKER, WATCHED, (), ("passed", ServiceCause.WORK_RESUMED), False),
+        (SHOP, {**WATCHED, "service": "mail"}, (), ("passed", ServiceCause.REQUESTS_WELL), True),
+        (replace(SHOP, instance="another pod"), WATCHED, (), ("passed", ServiceCause.REQUESTS_WELL), False),
+    ],
+)
+def test_the_cluster_remembers_the_work_that_a_task_has_stopped(
+    service: ServiceActivity,
+    watched: dict[str, str],
+    repaired: tuple[str, ...],
+    expected: tuple[str, ServiceCause],
+    is_remembered: bool,
+) -> None:
+    driver = ObservedDriver(behaves(WORKER, RECONNECTING, HEARTBEATS), step("down", 3))
+    assert driver.finish("t").verdict == "failed"
+    stored = snapshot.pack(snapshot.Snapshot(0, driver.state, snapshot.ResultCache()))
+    assert snapshot.unpack(stored).state.damage == driver.state.damage != {}
+
+    driver.behavior = lambda _: service
+    driver.begin("next", steady_state=(replace(SERVICE_PROBE, parameters=watched),), repaired_services=repaired)
+    assert outcome(driver.finish("next")) == expected
+    assert bool(driver.state.damage) == is_remembered
+
+
+def test_a_task_that_has_passed_does_not_explain_a_crash_in_the_next() -> None:
+    driver = ObservedDriver(behaves(SHOP, SHOP, SHOP))
+    summary = replace(driver.finish("t"), services=("shop",))
+    driver.begin("next")
+    task = driver.state.tasks["next"]
+    state = replace(driver.state, finished_tasks={"t": pack(summary)})
+    assert find_confounder(state, task, [], driver.now_ms, driver.now_ms, may_lag=False) is None
+    assert find_confounder(state, task, [], driver.now_ms, driver.now_ms) is not None
+    state = replace(state, finished_tasks={"t": pack(replace(summary, verdict=Verdict.INCONCLUSIVE))})
+    assert find_confounder(state, task, [], driver.now_ms, driver.now_ms, may_lag=False) is not None
 
 
 def test_the_next_fault_waits_for_the_work_to_resume() -> None:

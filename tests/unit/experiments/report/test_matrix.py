@@ -114,6 +114,29 @@ def test_a_slow_baseline_is_not_a_broken_service(failure: ProbeFailure, finding:
     assert (cell.outcome, cell.finding, cell.is_service_broken) == (CellOutcome.UNKNOWN, finding, is_broken)
 
 
+@pytest.mark.parametrize(
+    ("verdict", "result", "cause", "outcome"),
+    [
+        (Verdict.PASSED, ServiceResult.DEGRADED, ServiceCause.DEPENDENCY_AVOIDED, CellOutcome.DEGRADED),
+        (Verdict.INCONCLUSIVE, ServiceResult.UNKNOWN, ServiceCause.SERVER_SLOW, CellOutcome.UNKNOWN),
+    ],
+)
+def test_a_service_that_is_not_broken_is_neither_restarted_nor_skipped(
+    verdict: Verdict, result: ServiceResult, cause: ServiceCause, outcome: CellOutcome
+) -> None:
+    report = recovered(verdict, None, observation(result, cause))
+    assert (judge_cell(DOWN, report).outcome, judge_cell(DOWN, report).broken_service) == (outcome, None)
+    assert "Restart" not in advice_on(report)
+
+
+def test_a_long_outage_has_the_length_that_was_tried() -> None:
+    report = recovered(Verdict.FAILED, UNAVAILABLE)
+    (step,) = report.task.steps
+    runs = tuple(replace(run, target_lost_ms=run.active_ms + 3200) for run in step.runs)
+    cut_short = replace(report, task=replace(report.task, steps=(replace(step, runs=runs),)))
+    assert judge_cell(DOWN, cut_short).outage_seconds == 3
+
+
 def test_a_failover_without_an_open_connection_is_neither_survived_nor_failed() -> None:
     report = recovered(Verdict.INCONCLUSIVE, None)
     task = replace(
@@ -214,7 +237,7 @@ def test_a_restart_is_always_shown(verdict: Verdict) -> None:
 
 @pytest.mark.parametrize(
     ("audit_passed", "label", "is_unchecked"),
-    [(None, "resumed (30 s)", True), (True, "resumed (30 s)", False), (False, "✗ resumed, failed audit (30 s)", False)],
+    [(None, "resumed (10 s)", True), (True, "resumed (10 s)", False), (False, "✗ resumed, failed audit (10 s)", False)],
 )
 def test_only_an_audit_checks_the_jobs_of_a_worker(audit_passed: bool | None, label: str, is_unchecked: bool) -> None:
     report = recovered(Verdict.FAILED if audit_passed is False else Verdict.PASSED, None, RESUMED)
@@ -294,7 +317,7 @@ def test_the_table_tells_an_experiment_that_has_not_run_from_an_event_that_does_
     positions = {"later": CUT_OFF, "next": replace(DOWN, fault=FaultKind.FAILOVER), BROKEN.task.name: DOWN}
     table = text.matrix_table(build_matrix(positions, [BROKEN]))
     assert table.headers == ["dependency", "long outage", "failover"]
-    assert table.rows == [["shop → db", "✗ did not recover (30 s)", "not run"], ["shop: one instance", "not run", "-"]]
+    assert table.rows == [["shop → db", "✗ did not recover (10 s)", "not run"], ["shop: one instance", "not run", "-"]]
 
 
 @pytest.mark.parametrize("form", ["html", "markdown", "junit"])

@@ -1,0 +1,86 @@
+"""The *damage* of a task: what a service still lacked when its time to recover was over.
+
+The cluster keeps it for each instance of a service. The next task that watches the instance looks for each part in its
+baseline, since a broken service would otherwise be compared with itself.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos.common.records.record import Count, Finite, Record
+from raftchaos.common.text import clip
+from raftchaos.probes.results.service_activity import LinkRole
+
+MAX_DEFECTS: Final = 4
+"""The most defects that are kept of one instance. A restart that cures these cures the others too."""
+MAX_DAMAGED_INSTANCES: Final = 8
+"""The most instances whose damage is kept of one task."""
+MAX_DAMAGE_BYTES: Final = 64 * 1024
+"""The encoded size of all damage in the cluster's state, which is enough for hundreds of instances."""
+_MAX_NAME_BYTES: Final = 128
+MAX_ROUTE_LENGTH: Final = 200
+
+
+class StoppedWork(Record, frozen=True, array_like=True, tag="stoppedWork"):
+    """A steady kind of message that has not come back."""
+
+    role: LinkRole
+    port: Count
+    is_sent: bool
+    first_size_class: Count
+    last_size_class: Count
+
+
+class FailingRoute(Record, frozen=True, array_like=True, tag="failingRoute"):
+    """A route whose requests still failed or were late."""
+
+    route: Annotated[str, Meta(max_length=MAX_ROUTE_LENGTH)]
+    bad_share: Finite
+    usual_ms: Count
+    """The time that its requests took before the faults."""
+
+
+class MissingProcesses(Record, frozen=True, array_like=True, tag="missingProcesses"):
+    """A process that has failed, and was not replaced."""
+
+    usual_count: Count
+    """The number of lasting processes before the faults."""
+
+
+Defect = StoppedWork | FailingRoute | MissingProcesses
+_Name = Annotated[str, Meta(max_length=_MAX_NAME_BYTES)]
+
+
+class Damage(Record, frozen=True, array_like=True):
+    """The defects of one instance of a service. The names are those of `short_name`."""
+
+    node: _Name
+    service: _Name
+    instance: _Name
+    dependency: _Name | None
+    """The server that `LinkRole.DEPENDENCY` stands for in the defects."""
+    defects: Annotated[tuple[Defect, ...], Meta(max_length=MAX_DEFECTS)]
+
+
+TaskDamage = Annotated[tuple[Damage, ...], Meta(max_length=MAX_DAMAGED_INSTANCES)]
+DamageKey = tuple[str, str, str]
+
+
+class StoredDamage(Record, frozen=True, array_like=True):
+    """Damage in the cluster's state, with the time at which its task ended."""
+
+    since_ms: Count
+    damage: Damage
+
+    @property
+    def key(self) -> DamageKey:
+        """The node, the service and the instance."""
+        return self.damage.node, self.damage.service, self.damage.instance
+
+
+def short_name(name: str) -> str:
+    """Return the form in which damage names a node, a service, an instance or a dependency."""
+    return clip(name, _MAX_NAME_BYTES)
