@@ -131,3 +131,23 @@ def peer_option[F: Callable[..., Any]](function: F) -> F:
 def client_options[F: Callable[..., Any]](function: F) -> F:
     """Add the options of every command that calls a peer: `--peer`, `--insecure` and `--output`."""
     return peer_option(output_option(function))
+
+
+def _parse_headers(_context: click.Context, _option: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:
+    headers = {}
+    for text in texts:
+        # The error does not quote the text, which may be a credential.
+        if not (header := re.fullmatch(r"([\w-]+)\s*[=:]\s*(.+)", text.strip())):
+            raise click.BadParameter("expected HEADER=VALUE, such as X-Scope-OrgID=team-a")
+        headers[header[1]] = header[2]
+    return headers
+
+
+header_option = click.option(
+    "--header",
+    "headers",
+    multiple=True,
+    callback=_parse_headers,
+    metavar="HEADER=VALUE",
+    help="Name the tenant in the requests to Prometheus, such as X-Scope-OrgID=team-a for Mimir; repeatable.",
+)

@@ -9,9 +9,8 @@ import functools
 import itertools
 import math
 import re
-import time
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,6 +19,7 @@ import click
 from raftchaos.cli.completion import complete_node
 from raftchaos.cli.csv_readings import parse_readings
 from raftchaos.cli.files import open_input
+from raftchaos.cli.options import header_option
 from raftchaos.cli.timeparse import format_span, parse_time_option, span_seconds
 from raftchaos.cli.views.output import print_note
 from raftchaos.common.errors import UsageError
@@ -51,8 +51,12 @@ class SeriesSource:
     periods: tuple[float, ...]
     node: str | None = None
     """The node that has recorded the metric, or None for that of the peer that responds."""
+    headers: Mapping[str, str] = field(default_factory=dict)
+    """The headers of the requests to Prometheus."""
 
     def __post_init__(self) -> None:
+        if self.headers and self.prometheus_url is None:
+            raise UsageError("found --header without --prometheus, expected it only for a PromQL query")
         if self.node is not None and not self.is_recorded:
             raise UsageError("found --node with a file or a PromQL query, expected it only for a recorded metric")
         if self.is_recorded and re.search(r"[(\[/]", self.name.partition("{")[0]):
@@ -76,13 +80,16 @@ class SeriesSource:
         return [ExternalSeries(name, self._read_file(), self.step, self.periods)]
 
     def _query(self, url: str) -> list[ExternalSeries]:
-        from raftchaos.analytics.external import ExternalSeries
-        from raftchaos.cli.prometheus_query import query_range
+        import asyncio
 
-        end = time.time() if self.end is None else self.end
-        default_seconds = min(_PROMETHEUS_DEFAULT_SECONDS, _PROMETHEUS_DEFAULT_STEPS * (self.step or math.inf))
-        start = end - default_seconds if self.start is None else self.start
-        step, readings_by_name = query_range(url, self.name, start, end, self.step)
+        from raftchaos.analytics.external import ExternalSeries
+        from raftchaos.cli.prometheus_series import read_series
+        from raftchaos.cli.prometheus_server import prometheus_client
+
+        span = min(_PROMETHEUS_DEFAULT_SECONDS, _PROMETHEUS_DEFAULT_STEPS * (self.step or math.inf))
+        with prometheus_client(url, self.headers) as client:
+            reading = read_series(client, self.name, start=self.start, end=self.end, step=self.step, span=span)
+            step, readings_by_name = asyncio.run(reading)
         if self.step is not None and step > self.step:
             print_note(f"Using a step of {format_span(step)}, because Prometheus has no finer data for this query.")
         return [ExternalSeries(name, readings, step, self.periods) for name, readings in readings_by_name.items()]
@@ -133,6 +140,7 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
             "names", nargs=-1, metavar=f"{metavar}..." if required else f"[{metavar}]...", required=required
         )
         @click.option("--prometheus", metavar="URL", help="Run the argument as a PromQL range query on this server.")
+        @header_option
         @click.option(
             "--since",
             metavar="TIME",
@@ -156,6 +164,7 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
             *,
             names: tuple[str, ...],
             prometheus: str | None,
+            headers: dict[str, str],
             since: str | None,
             until: str | None,
             step: float | None,
@@ -180,6 +189,7 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
                     step=int(step) if step else None,
                     periods=periods,
                     node=node,
+                    headers=headers,
                 )
                 for name in dict.fromkeys(names or ("",))
             ]

@@ -10,14 +10,14 @@ import click
 
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
 from raftchaos.cli.connection import call_peer
-from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.options import CommandGroup, client_options, header_option
 from raftchaos.cli.views.objective_insights import findings_lines
 from raftchaos.cli.views.output import escape, show, table
 from raftchaos.common.errors import Conflict, InvalidDocument, Unreachable, UsageError
 
 if TYPE_CHECKING:
     from raftchaos.analytics.resources.catalog import Catalog
-    from raftchaos.analytics.results.resources import Discovery, SeriesValue
+    from raftchaos.analytics.results.resources import Discovery
     from raftchaos.cluster.client import Client
     from raftchaos.cluster.messages.objectives import ObjectiveView, SavedObjectives
 
@@ -77,6 +77,7 @@ def command() -> None:
     help="Use a separate group, as for a second Prometheus. The names of its objectives begin with NAME.",
 )
 @click.option("--moved", is_flag=True, help="The group's Prometheus has moved to this address.")
+@header_option
 @_secret_header_option
 @_ca_file_option
 @client_options
@@ -89,6 +90,7 @@ def discover(
     catalog_file: Path | None,
     group: str,
     moved: bool,
+    headers: dict[str, str],
     secret_headers: tuple[str, ...],
     ca_file: str | None,
     peers: str,
@@ -106,7 +108,9 @@ def discover(
     from raftchaos.analytics.resources.discovery import choices_to_store
     from raftchaos.cli.views.resources import describe_discovery
 
-    server = PrometheusSource(url, "up", dict(map(_parse_secret_header, secret_headers)), ca_file)
+    server = PrometheusSource(
+        url, "up", dict(map(_parse_secret_header, secret_headers)), ca_file, tenant_headers=headers
+    )
     _validate_options(Objective(name=_DEFAULT_GROUP, kind=ObjectiveKind.SATURATION, source=server))
     given = _read_catalog(catalog_file, limits, skip)
     name_prefix = "" if group == _DEFAULT_GROUP else f"{group}-"
@@ -163,6 +167,7 @@ def discover(
     "--above", type=float, metavar="LIMIT", help="Each series should stay above this number; reaching it is a breach."
 )
 @click.option("--alert-on-anomalies", is_flag=True, help="Raise an alert for anomalies too, not only for the limit.")
+@header_option
 @_secret_header_option
 @_ca_file_option
 @client_options
@@ -174,6 +179,7 @@ def add(
     below: float | None,
     above: float | None,
     alert_on_anomalies: bool,
+    headers: dict[str, str],
     secret_headers: tuple[str, ...],
     ca_file: str | None,
     peers: str,
@@ -188,7 +194,9 @@ def add(
     objective = Objective(
         name=name,
         kind=ObjectiveKind(kind),
-        source=PrometheusSource(url, query, dict(map(_parse_secret_header, secret_headers)), ca_file),
+        source=PrometheusSource(
+            url, query, dict(map(_parse_secret_header, secret_headers)), ca_file, tenant_headers=headers
+        ),
         below=below,
         above=above,
         alert_on_anomalies=alert_on_anomalies,
@@ -299,12 +307,9 @@ def _discover_without_peer(server: PrometheusSource, catalog: Catalog, name_pref
     import asyncio
 
     from raftchaos.analytics.resources import discovery
-    from raftchaos.cli.prometheus_query import query_now
+    from raftchaos.cli.prometheus_server import present_values
 
-    async def run_query(source: PrometheusSource) -> list[SeriesValue]:
-        return await asyncio.to_thread(query_now, source.url, source.query)
-
-    return asyncio.run(discovery.discover(server, catalog, discovery.Group(name_prefix=name_prefix), run_query))
+    return asyncio.run(discovery.discover(server, catalog, discovery.Group(name_prefix=name_prefix), present_values))
 
 
 def _validate_options(objective: Objective) -> None:

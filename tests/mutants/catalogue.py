@@ -1497,9 +1497,9 @@ MUTANTS = (
     ),
     Mutant(
         "an alert that does not exist does not count as silent",
-        "probes.probers.prometheus:find_firing_alert",
+        "probes.probers.alert:find_watching_rules",
         "missing_names",
-        "unit/probes/test_response_checks.py",
+        "unit/probes/test_alert_prober.py",
     ),
     # ---- verdicts
     Mutant(

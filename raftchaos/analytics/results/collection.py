@@ -15,7 +15,7 @@ class CollectionStatus(StrEnum):
     LOADING = "loading"
     """The history is being fetched, as after a takeover."""
     STALE = "stale"
-    """Prometheus answers, but has no current value."""
+    """Prometheus answers, but has no current value, has only a part of the data, or is busy."""
     UNREACHABLE = "unreachable"
     """Prometheus does not answer, or the node lacks a secret or may not connect to it."""
     INVALID = "invalid"
@@ -38,6 +38,9 @@ class QueryProblemKind(StrEnum):
     INVALID_QUERY = "invalidQuery"
     NO_SERIES = "noSeries"
     NO_ACCESS = "noAccess"
+    SERVER_BUSY = "serverBusy"
+    SERVER_FAILED = "serverFailed"
+    PARTIAL_RESPONSE = "partialResponse"
 
 
 class QueryProblem(Record, frozen=True):
@@ -54,6 +57,9 @@ class QueryProblem(Record, frozen=True):
             QueryProblemKind.INVALID_QUERY: CollectionStatus.INVALID,
             QueryProblemKind.NO_SERIES: CollectionStatus.STALE,
             QueryProblemKind.NO_ACCESS: CollectionStatus.UNREACHABLE,
+            QueryProblemKind.SERVER_BUSY: CollectionStatus.STALE,
+            QueryProblemKind.SERVER_FAILED: CollectionStatus.STALE,
+            QueryProblemKind.PARTIAL_RESPONSE: CollectionStatus.STALE,
         }
         return CollectionState(statuses[self.kind], f"{self.message}; {self.hint}")
 

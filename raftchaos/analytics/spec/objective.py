@@ -32,10 +32,13 @@ class PrometheusSource(Record, frozen=True, tag="prometheus", omit_defaults=True
     ca_file: str | None = None
     verify: bool = True
     proxy_url: str | None = None
+    tenant_headers: dict[str, str] = field(default_factory=dict)
+    """The request headers that name a tenant, such as `X-Scope-OrgID`, with their values. These are no secrets."""
 
     def probe_parameters(self) -> dict[str, Any]:
         """Return the `parameters` of the `prometheus` probe that sends the same query to the same server."""
-        headers = {header: {"valueFrom": secret} for header, secret in self.secret_headers.items()}
+        secret_headers = {header: {"valueFrom": secret} for header, secret in self.secret_headers.items()}
+        headers = {**self.tenant_headers, **secret_headers}
         parameters = {
             "url": self.url,
             "headers": headers or None,

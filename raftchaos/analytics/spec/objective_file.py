@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
@@ -26,6 +27,8 @@ _NOT_RECORDED: Final = Constraint(
     lambda name: not is_recorded(name), "another name, since each peer records a metric of this one"
 )
 _SECRET_EXAMPLE: Final = "`Authorization: {valueFrom: NAME}`"
+_TENANT_HEADER: Final = re.compile(r"(.*[-_])?(tenant|(tenant|org|account|project)[-_]?id)", re.IGNORECASE)
+"""The headers whose values may be stored, such as Mimir's `X-Scope-OrgID` and Thanos' `THANOS-TENANT`."""
 
 
 class PrometheusAccess(SpecModel):
@@ -33,7 +36,9 @@ class PrometheusAccess(SpecModel):
 
     prometheus: Annotated[Url, "Address of Prometheus, such as http://prometheus:9090."]
     headers: Annotated[
-        ProbeHeaders | None, "Request headers, by name. Each value is `{valueFrom: NAME}`, a secret of the peer."
+        ProbeHeaders | None,
+        "Request headers, by name. One that names a tenant, such as X-Scope-OrgID or THANOS-TENANT, may be text. Any "
+        "other is `{valueFrom: NAME}`, a secret of the peer.",
     ] = None
     ca_file: Annotated[FilePath | None, "PEM file on the peer, with the CA certificates to trust."] = None
     verify: Annotated[bool, "Whether the server's certificate is verified; default true."] = True
@@ -42,9 +47,10 @@ class PrometheusAccess(SpecModel):
     def validate_with(self, query: str) -> Violation | None:
         """Return what is wrong with sending a query in this way, or None if nothing is."""
         # Credentials are refused here, because an error about a single field would quote its value.
-        if any(isinstance(value, str) for value in (self.headers or {}).values()):
+        if not all(map(_TENANT_HEADER.fullmatch, self._literal_headers())):
             return InvalidValue(
-                f"headers that name a secret, as in {_SECRET_EXAMPLE}, since the cluster stores no credentials"
+                f"headers that name a secret, as in {_SECRET_EXAMPLE}, since the cluster stores no credentials; "
+                "only one that names a tenant, such as X-Scope-OrgID, may be text"
             )
         if "@" in self.prometheus or any(sign in (self.proxy_url or "") for sign in "@?#"):
             return InvalidValue(f"an address without credentials; use a header such as {_SECRET_EXAMPLE}")
@@ -72,7 +78,11 @@ class PrometheusAccess(SpecModel):
             ca_file=self.ca_file,
             verify=self.verify,
             proxy_url=self.proxy_url,
+            tenant_headers=self._literal_headers(),
         )
+
+    def _literal_headers(self) -> dict[str, str]:
+        return {header: value for header, value in (self.headers or {}).items() if isinstance(value, str)}
 
 
 class ObjectiveEntry(PrometheusAccess):

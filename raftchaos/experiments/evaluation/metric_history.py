@@ -193,7 +193,8 @@ class MetricHistory:
             # scrape that ended during the check.
             has_new_sample = reading.original.newest_ms > previous.original.newest_ms
             is_later = reading.failure is not None and not has_new_sample
-            return max(self._last_observation_ms, reading.checked_ms if is_later else reading.newest_ms)
+            evaluated_ms = reading.checked_ms - self.timing.lag_ms
+            return max(self._last_observation_ms, evaluated_ms if is_later else reading.newest_ms)
         advance_ms = reading.original.complete_until_ms - self._last_observation_server_ms
         if advance_ms > 0 and advance_ms >= _NEW_SAMPLE_SHARE * self.timing.interval_ms:
             return max(self._last_observation_ms, reading.complete_until_ms)

@@ -6,6 +6,7 @@ from typing import Final
 
 from raftchaos.analytics.results.collection import QueryProblem, QueryProblemKind
 from raftchaos.common import limits
+from raftchaos.probes.metrics.promql import name_selector
 from raftchaos.probes.metrics.queries import QueryFailure, TooManySeries, describe_query_failure
 from raftchaos.probes.results import probe_failures
 from raftchaos.probes.results.probe_failure_text import describe_unreachable_limit, remedy_for_unreachable_limit
@@ -42,7 +43,16 @@ def no_access(failure: QueryFailure) -> QueryProblem:
 
 def failed_query(failure: QueryFailure) -> QueryProblem:
     """Return the problem of a query that has failed, although the server answers others."""
+    message = describe_query_failure(failure)
     match failure:
+        case probe_failures.MonitoringBusy():
+            return QueryProblem(QueryProblemKind.SERVER_BUSY, message, "wait, or raise the server's limit on queries")
+        case probe_failures.MonitoringFailed():
+            hint = "check the server, and if it ran out of time, make the query cheaper"
+            return QueryProblem(QueryProblemKind.SERVER_FAILED, message, hint)
+        case probe_failures.PartialMonitoringResponse():
+            hint = "remove the cause of that warning, since the missing series may be the one at its limit"
+            return QueryProblem(QueryProblemKind.PARTIAL_RESPONSE, message, hint)
         case TooManySeries() | probe_failures.MonitoringResponseTooLarge():
             hint = _FEWER_SERIES_HINT
         case probe_failures.MeasurementTimeout():
@@ -53,7 +63,7 @@ def failed_query(failure: QueryFailure) -> QueryProblem:
             hint = "correct the query, so that Prometheus can draw it as a graph"
         case _:
             return no_access(failure)
-    return QueryProblem(QueryProblemKind.INVALID_QUERY, describe_query_failure(failure), hint)
+    return QueryProblem(QueryProblemKind.INVALID_QUERY, message, hint)
 
 
 def invalid_source(reason: str) -> QueryProblem:
@@ -65,7 +75,8 @@ def invalid_source(reason: str) -> QueryProblem:
 def raw_counter(name: str) -> QueryProblem:
     """Return the problem of a query that uses a counter's total."""
     message = f"the query uses the raw counter {name:.200}, which only accumulates"
-    return QueryProblem(QueryProblemKind.INVALID_QUERY, message, f"use its rate, such as rate({name:.200}[5m])")
+    hint = f"use its rate, such as rate({name_selector(name):.200}[5m])"
+    return QueryProblem(QueryProblemKind.INVALID_QUERY, message, hint)
 
 
 def unreachable_limit(failure: probe_failures.LimitUnreachable) -> QueryProblem:

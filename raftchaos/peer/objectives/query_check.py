@@ -23,6 +23,7 @@ from raftchaos.peer.objectives import problems
 from raftchaos.probes.catalog.base import is_url
 from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
 from raftchaos.probes.metrics.queries import MAX_QUERY_READINGS, LimitCheck, QueryFailure, RangeResult, RawCounter
+from raftchaos.probes.results.probe_failures import MonitoringBusy
 from raftchaos.probes.runtime.query_process import QueryProcess
 
 ACCESS_QUERY: Final = "vector(1)"
@@ -49,9 +50,9 @@ def query_parameters(source: PrometheusSource) -> PrometheusParameters | QueryPr
 
 
 async def find_access_failure(queries: QueryProcess, parameters: PrometheusParameters) -> QueryFailure | None:
-    """Return why the server answers no query of this peer, or None if it does."""
+    """Return why the server answers no query of this peer, or None if it does or is only busy."""
     result = await queries.query_now(replace(parameters, query=ACCESS_QUERY), max_series=1)
-    return None if isinstance(result, RangeResult) else result
+    return None if isinstance(result, RangeResult | MonitoringBusy) else result
 
 
 async def diagnose(queries: QueryProcess, parameters: PrometheusParameters, failure: QueryFailure) -> QueryProblem:

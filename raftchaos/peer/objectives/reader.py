@@ -209,10 +209,11 @@ class ObjectiveReader:
         """Deliver the readings at these times, the newest first.
 
         A piece that is too much for the server is halved. One that fails even at the smallest size is skipped, because
-        a query can be invalid for a moment of the past, as when a join met duplicate series during a rollout.
+        a query can be invalid for a moment of the past, as when a join met duplicate series during a rollout. So is
+        a partial one, which a smaller size would not mend.
 
         Returns:
-            The problem if the server is unreachable, or if no piece could be read.
+            The problem if the server is unreachable or busy, or if no piece could be read.
         """
         max_steps = min(_MAX_PIECE_STEPS, _PIECE_READINGS // len(self._present_series))
         steps = max_steps
@@ -229,9 +230,9 @@ class ObjectiveReader:
                 steps = min(max_steps, 2 * steps)
             else:
                 problem = await diagnose(self._queries, self._parameters, result)
-                if problem.kind is QueryProblemKind.NO_ACCESS:
+                if problem.kind in (QueryProblemKind.NO_ACCESS, QueryProblemKind.SERVER_BUSY):
                     return problem
-                if len(piece) > _MIN_PIECE_STEPS:
+                if len(piece) > _MIN_PIECE_STEPS and problem.kind is not QueryProblemKind.PARTIAL_RESPONSE:
                     steps = max(_MIN_PIECE_STEPS, len(piece) // 2)
                     continue
                 skipped.append(problem)

@@ -151,11 +151,12 @@ class MovedSearch:
         outcome = await self._queries.query_now(self._parameters("vector(1)"), max_series=1)
         if isinstance(outcome, InvalidMonitoringResponse | QueryRejected):
             raise _NoQueryApiError(describe_query_failure(outcome))
-        server_time = _checked(outcome).start
+        present = _checked(outcome)
+        server_time = present.start + present.lag
         local_time = min(max(server_time, sent_at), math.ceil(self._clock.wall()))
         offset = server_time - local_time
         self._clock_offset = offset
-        self._now = server_time - _SCRAPE_SECONDS
+        self._now = present.start - _SCRAPE_SECONDS
         self._faults = (self._faults[0] + offset, self._faults[1] + offset)
         self._other_faults = [(start + offset, end + offset) for start, end in self._other_faults]
 

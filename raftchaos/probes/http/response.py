@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import codecs
 import contextlib
+import re
+import time
 import zlib
+from email.utils import parsedate_to_datetime
 from typing import Final, NamedTuple
 
 import aiohttp
@@ -59,6 +62,16 @@ async def read_and_drain_response(response: aiohttp.ClientResponse, max_bytes: i
     beginning = await read_response(response, max_bytes)
     await drain_response(response)
     return beginning
+
+
+def retry_after_seconds(response: HttpResponse | None) -> float | None:
+    """Return the pause that `Retry-After` asks for, as seconds or as a date (RFC 9110, section 10.2.3), if any."""
+    text = "" if response is None else response.headers.get("Retry-After", "").strip()
+    if re.fullmatch(r"[0-9]{1,9}(\.[0-9]+)?", text):
+        return float(text)
+    with contextlib.suppress(ValueError, OverflowError):
+        return max(0.0, parsedate_to_datetime(text).timestamp() - time.time())
+    return None
 
 
 def decode_response(status: int, headers: CIMultiDict[str], body: bytes, is_complete: bool) -> HttpResponse:

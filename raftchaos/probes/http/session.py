@@ -31,7 +31,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.common import limits
-from raftchaos.probes.http.response import HttpResponse, read_and_drain_response, read_response
+from raftchaos.probes.http.response import HttpResponse, read_and_drain_response, read_response, retry_after_seconds
 from raftchaos.probes.http.response_checks import check_response
 from raftchaos.probes.http.sequence import ClientState, ResponseCheck, Sender, SequenceRun
 from raftchaos.probes.http.service_client import (
@@ -106,13 +106,12 @@ def _blames_client(response: HttpResponse | None) -> bool:
 
 
 def _requested_delay_seconds(response: HttpResponse | None) -> float | None:
-    """Return how long a refusal asks the client to wait, or None if it does not. It is 0 if it names no seconds."""
+    """Return how long a refusal asks the client to wait, or None if it does not. It is 0 if it names no time."""
     if response is None or response.status < HTTPStatus.BAD_REQUEST:
         return None
-    retry_after = response.headers.get("Retry-After")
-    if retry_after is None:
+    if "Retry-After" not in response.headers:
         return 0.0 if response.status == HTTPStatus.TOO_MANY_REQUESTS else None
-    return min(float(retry_after), _MAX_RETRY_AFTER_SECONDS) if retry_after.isdecimal() else 0.0
+    return min(retry_after_seconds(response) or 0.0, _MAX_RETRY_AFTER_SECONDS)
 
 
 class HttpSession:

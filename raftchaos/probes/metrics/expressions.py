@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.probes.metrics.promql import END, PromQlError, Token, find_matchers, tokenize
+from raftchaos.probes.metrics.promql import END, PromQlError, Token, find_matchers, find_metric_name, tokenize
 
 COMPARISONS: Final = ("==", "!=", "<", "<=", ">", ">=")
 _OPERATORS_BY_PRECEDENCE: Final = (
@@ -196,7 +196,8 @@ class _Parser:
         if token.kind == "string":
             return String(token.text[1:-1])
         if token.kind == "matchers":
-            return Metric("", find_matchers(token.text))
+            name = find_metric_name(token.text) or ""
+            return Metric(name, find_matchers(token.text) - {("__name__", "=", name)})
         if token.text == "(":
             expression = self._expression()
             self._expect(")")

@@ -6,6 +6,7 @@ most queries in the dialects of compatible servers.
 
 from __future__ import annotations
 
+import json
 import re
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
@@ -26,7 +27,16 @@ _TOKEN: Final = re.compile(
     """,
     re.VERBOSE,
 )
-_MATCHER: Final = re.compile(rf"(?P<label>\w+)\s*(?P<operator>=~|!~|!=|=)\s*(?P<value>{_STRING})")
+_MATCHER: Final = re.compile(
+    rf"""
+    \#[^\n]*
+    | (?P<label>[\w.]++|{_STRING}) \s* (?P<operator>=~|!~|!=|=) \s* (?P<value>{_STRING})
+    | (?P<name>{_STRING})
+    """,
+    re.VERBOSE,
+)
+"""A comment, a label matcher, or the name of a metric, which Prometheus 3 allows among the matchers, in quotes."""
+_PLAIN_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _DURATION_PART: Final = re.compile(r"(\d+(?:\.\d+)?)(ms|[smhdwy])")
 _UNIT_MS: Final = {
     "ms": 1,
@@ -48,6 +58,9 @@ _FUNCTIONS_THAT_KEEP_TOTALS: Final = frozenset(
 _TOKENS_THAT_DISCARD_TOTALS: Final = frozenset(
     {"-", "count", "count_values", "group", "absent", "timestamp", "bool", *_COUNTER_FUNCTIONS}
 )
+
+Matcher = tuple[str, str, str]
+"""A label, an operator and a value."""
 
 
 class PromQlError(ValueError):
@@ -81,7 +94,7 @@ class Selector(NamedTuple):
     @property
     def target_matchers(self) -> str:
         """The matchers for the labels `job` and `instance`, in braces."""
-        matchers = [match[0] for match in _MATCHER.finditer(self.text) if match["label"] in ("job", "instance")]
+        matchers = [text for text, (label, _, _) in _read_matchers(self.text) if label in ("job", "instance")]
         return "{" + ", ".join(matchers) + "}"
 
 
@@ -104,21 +117,48 @@ def tokenize(query: str) -> Iterator[Token]:
             yield Token(str(match.lastgroup), match[0], match.start())
 
 
-def find_matchers(text: str) -> frozenset[tuple[str, str, str]]:
-    """Return the label, the operator and the value of each matcher in a selector.
+def find_matchers(text: str) -> frozenset[Matcher]:
+    """Return the matchers in the braces of a selector. A quoted name is a matcher for `__name__`.
 
     Raises:
-        PromQlError: The selector contains anything else, such as a quoted name.
+        PromQlError: The braces contain anything else, such as MetricsQL's `or`.
     """
     if rest := _MATCHER.sub("", text).strip("{}, \t\r\n"):
         raise PromQlError(rest)
-    return frozenset((match["label"], match["operator"], match["value"][1:-1]) for match in _MATCHER.finditer(text))
+    return frozenset(matcher for _, matcher in _read_matchers(text))
+
+
+def find_metric_name(text: str) -> str | None:
+    """Return the name that the braces of a selector give, as in `{"http.requests"}` or `{__name__="up"}`."""
+    names = (value for _, (label, operator, value) in _read_matchers(text) if (label, operator) == ("__name__", "="))
+    return next(names, None)
+
+
+def _read_matchers(text: str) -> Iterator[tuple[str, Matcher]]:
+    """Yield each matcher of a selector, with its text."""
+    for match in _MATCHER.finditer(text):
+        if match["name"]:
+            yield match[0], ("__name__", "=", match["name"][1:-1])
+        elif match["label"]:
+            yield match[0], (match["label"].strip("\"'`"), match["operator"], match["value"][1:-1])
+
+
+def quote_label(name: str) -> str:
+    """Return the name of a label as a query must write it: in quotes if it has a dot or another special character."""
+    return name if _PLAIN_NAME.fullmatch(name) else json.dumps(name, ensure_ascii=False)
+
+
+def name_selector(name: str) -> str:
+    """Return the selector of all series of a metric, such as `up` or `{"http.requests"}`."""
+    return name if _PLAIN_NAME.fullmatch(name.replace(":", "_")) else f"{{{quote_label(name)}}}"
 
 
 def format_labels(labels: Mapping[str, str]) -> str:
     """Return labels in the notation of a selector, without the name of the metric or alert. It is empty without any."""
-    pairs = ", ".join(f'{name}="{value}"' for name, value in labels.items() if name not in ("__name__", "alertname"))
-    return f"{{{pairs}}}" if pairs else ""
+    pairs = [
+        f'{quote_label(name)}="{value}"' for name, value in labels.items() if name not in ("__name__", "alertname")
+    ]
+    return f"{{{', '.join(pairs)}}}" if pairs else ""
 
 
 def find_selectors(query: str) -> list[Selector]:
@@ -238,12 +278,8 @@ class _SelectorFinder:
     def _add_selector(self, name: str, last_token: Token) -> None:
         self.last_tokens.append(last_token)
         matchers = last_token.text if last_token.kind == "matchers" else ""
-        text = name + matchers
-        for matcher in _MATCHER.finditer(matchers):
-            if (matcher["label"], matcher["operator"]) == ("__name__", "="):
-                name = matcher["value"][1:-1]
         self._operand_start = len(self._selectors)
-        self._selectors.append(Selector(name, text))
+        self._selectors.append(Selector(find_metric_name(matchers) or name, name + matchers))
 
     def _on_range(self, content: str) -> None:
         range_text, colon, step_text = content.partition(":")

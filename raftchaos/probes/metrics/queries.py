@@ -47,7 +47,7 @@ class RangeQuery(_Query, frozen=True):
 
 
 class InstantQuery(_Query, frozen=True):
-    """A request for the values at the server's present time."""
+    """A request for the values at the latest time for which the server evaluates queries."""
 
     max_series: Count
 
@@ -99,6 +99,8 @@ class RangeResult(_Outcome, frozen=True):
     start: Count
     step: Count
     series: tuple[PackedSeries, ...]
+    lag: Count = 0
+    """The seconds by which the result of an instant query lies behind the server's clock."""
 
 
 class DataTiming(_Outcome, frozen=True):

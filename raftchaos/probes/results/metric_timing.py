@@ -26,6 +26,8 @@ class QueryTiming(Record, frozen=True, array_like=True):
     """
     delay_ms: Count = 0
     """The longest time from an event until the query can show it: the sum of all intervals and offsets on its way."""
+    lag_ms: Count = 0
+    """The part of that delay by which the server stays behind its own clock, as VictoriaMetrics does."""
 
 
 class SeriesCounts(Record, frozen=True, array_like=True):

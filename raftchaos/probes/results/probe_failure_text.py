@@ -159,6 +159,12 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             return f'found "{failure.body}" (status {failure.status}), expected JSON from Prometheus or Alertmanager'
         case probe_failures.QueryRejected():
             return f"the monitoring system returned an error: {failure.error}"
+        case probe_failures.MonitoringFailed():
+            return f"the monitoring system could not answer: {failure.error}"
+        case probe_failures.MonitoringBusy():
+            return f"the monitoring system is busy, and has asked for a pause of {failure.remaining_seconds:,} s"
+        case probe_failures.PartialMonitoringResponse():
+            return f"the monitoring system's response is incomplete: {failure.warning or 'a storage node is missing'}"
         case probe_failures.UnsupportedResultType():
             return f"the query returned a {failure.result_type}, expected a scalar or an instant vector"
         case probe_failures.EmptyQueryResult():
@@ -195,7 +201,11 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.LimitUnreachable():
             return f"{describe_unreachable_limit(failure)}; {remedy_for_unreachable_limit(failure)}"
         case probe_failures.AlertRuleMissing():
-            return f"the monitoring system has no alert {' and no '.join(failure.names)}, expected the name of a rule"
+            return f"the monitoring system has no alert {' and no '.join(failure.names)}, expected an active rule"
+        case probe_failures.NoMatchingAlertRule(rule_count=0):
+            return "the monitoring system lists no alerting rules; with VictoriaMetrics, give the address of vmalert"
+        case probe_failures.NoMatchingAlertRule():
+            return f"no rule of the monitoring system can raise the selected alerts{_label_suffix(failure.labels)}"
         case probe_failures.AlertRuleBroken():
             return f"the monitoring system cannot evaluate the alert {failure.name}: {failure.error}"
         case probe_failures.AlertFlapping():

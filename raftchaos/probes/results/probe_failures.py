@@ -498,16 +498,34 @@ class MonitoringResponseTooLarge(MeasurementFailure, frozen=True, tag="monitorin
 
 
 class InvalidMonitoringResponse(MeasurementFailure, frozen=True, tag="invalidMonitoringResponse"):
-    """The response of the monitoring server is not JSON."""
+    """The response of the monitoring server is not one of Prometheus' or Alertmanager's API."""
 
     status: Count
     body: FailureText
 
 
 class QueryRejected(MeasurementFailure, frozen=True, tag="queryRejected"):
-    """The monitoring server responded with an error."""
+    """The monitoring server refused a request with an error."""
 
     error: FailureText
+
+
+class MonitoringFailed(MeasurementFailure, frozen=True, tag="monitoringFailed"):
+    """The monitoring server reported an error of its own, such as a timeout or a failure of its storage."""
+
+    error: FailureText
+
+
+class MonitoringBusy(MeasurementFailure, frozen=True, tag="monitoringBusy"):
+    """The monitoring server has asked for a pause, with the status 429 or a Retry-After header."""
+
+    remaining_seconds: Count
+
+
+class PartialMonitoringResponse(MeasurementFailure, frozen=True, tag="partialMonitoringResponse"):
+    """The monitoring server said that its response may lack data, as when one of its stores is down."""
+
+    warning: FailureText | None
 
 
 class UnsupportedResultType(MeasurementFailure, frozen=True, tag="unsupportedResultType"):
@@ -579,9 +597,16 @@ class LimitUnreachable(MeasurementFailure, frozen=True, tag="limitUnreachable"):
 
 
 class AlertRuleMissing(MeasurementFailure, frozen=True, tag="alertRuleMissing"):
-    """Prometheus has no alerting rules with these names."""
+    """Prometheus has no alerting rules with these names, or they are paused."""
 
     names: FailureTexts
+
+
+class NoMatchingAlertRule(MeasurementFailure, frozen=True, tag="noMatchingAlertRule"):
+    """None of the alerting rules that the server lists can raise an alert with these labels."""
+
+    labels: FailureText
+    rule_count: Count
 
 
 class AlertRuleBroken(MeasurementFailure, frozen=True, tag="alertRuleBroken"):
@@ -843,6 +868,9 @@ ProbeFailure = (
     | MonitoringResponseTooLarge
     | InvalidMonitoringResponse
     | QueryRejected
+    | MonitoringFailed
+    | MonitoringBusy
+    | PartialMonitoringResponse
     | UnsupportedResultType
     | EmptyQueryResult
     | NonNumericSample
@@ -854,6 +882,7 @@ ProbeFailure = (
     | RangeTooShort
     | LimitUnreachable
     | AlertRuleMissing
+    | NoMatchingAlertRule
     | AlertRuleBroken
     | AlertFlapping
     | AlertExpired

@@ -77,7 +77,7 @@ class QueryProcess(OnDemandProcess):
         return await self._call(RangeQuery(parameters, start, end, step, max_series), RangeResult)
 
     async def query_now(self, parameters: PrometheusParameters, *, max_series: int) -> RangeResult | QueryFailure:
-        """Return the present value of each series. The `start` of the result is the time on the server's clock."""
+        """Return the present value of each series. The `start` of the result is the server's time of that value."""
         return await self._call(InstantQuery(parameters, max_series), RangeResult)
 
     async def query_timing(self, parameters: PrometheusParameters) -> DataTiming | QueryFailure:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import logging
 
+from raftchaos.probes.metrics.client import Pauses
 from raftchaos.probes.metrics.queries import MetricQuery
-from raftchaos.probes.metrics.query_client import QueryClient
+from raftchaos.probes.metrics.query_handler import QueryHandler
 from raftchaos.probes.probers.base import ProbeAccess
 from raftchaos.probes.results.probe_failures import ProbeCrashed
 from raftchaos.probes.runtime.ipc import MainProcessChannel, QueryAssignment, QueryReport
@@ -18,10 +19,11 @@ async def run_queries(channel: MainProcessChannel, access: ProbeAccess) -> None:
     """Run the queries that the main process assigns, until the main process disconnects."""
     # A finished task stays here until its query is withdrawn, so that the next assignment does not repeat the query.
     tasks: dict[str, asyncio.Task[None]] = {}
+    pauses = Pauses()
 
     async def answer(key: str, query: MetricQuery) -> None:
         try:
-            outcome = await QueryClient(key, query, access).run()
+            outcome = await QueryHandler(key, query, access, pauses).run()
         except Exception as error:  # An unexpected error in one query must not stop the others.
             log.exception("a query of metrics could not be run")
             outcome = ProbeCrashed(repr(error))

@@ -19,10 +19,11 @@ from msgspec.structs import replace
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.probes.catalog import probe_type
 from raftchaos.probes.http.prober import HttpProber
+from raftchaos.probes.probers.alert import AlertProber
 from raftchaos.probes.probers.base import ProbeAccess, ProbePolicy, Prober, ProbeUnavailableError
 from raftchaos.probes.probers.kubernetes import KubernetesProber
 from raftchaos.probes.probers.local import CommandProber, FileProber, ProcessProber
-from raftchaos.probes.probers.prometheus import AlertProber, PrometheusProber
+from raftchaos.probes.probers.prometheus import PrometheusProber
 from raftchaos.probes.probers.tcp import TcpProber
 from raftchaos.probes.results.probe_failures import (
     MeasurementFailure,

@@ -11,7 +11,7 @@ from raftchaos.analytics.resources.catalog import Catalog, built_in_entries
 from raftchaos.analytics.resources.discovery import Group, discover
 from raftchaos.analytics.results.resources import DiscoveredResource, Discovery, SeriesValue
 from raftchaos.analytics.spec.objective import PrometheusSource
-from raftchaos.cli.prometheus_query import query_now
+from raftchaos.cli.prometheus_server import present_values
 from raftchaos.common.subprocesses.ports import free_port
 from tests.applications.installation import unpack_from_debian
 from tests.support.processes.cluster_driver import wait_until
@@ -39,11 +39,7 @@ def running_exporter(folder: Path, name: str, *options: str, data_source: str = 
 
 def discover_at(url: str, catalog: Catalog | None = None, group: Group | None = None) -> Discovery:
     """Run a discovery without a peer."""
-
-    async def run_query(source: PrometheusSource) -> list[SeriesValue]:
-        return query_now(source.url, source.query)
-
-    return asyncio.run(discover(PrometheusSource(url, "up"), catalog or Catalog(), group or Group(), run_query))
+    return asyncio.run(discover(PrometheusSource(url, "up"), catalog or Catalog(), group or Group(), present_values))
 
 
 def find_resource(url: str, name: str) -> DiscoveredResource:

@@ -88,7 +88,7 @@ class PrometheusServer:
         options = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--storage.tsdb.retention.time=1y"]
         options.append(f"--web.listen-address=127.0.0.1:{self.port}")
         with contextlib.ExitStack() as stack:
-            stack.enter_context(self._exporter())
+            stack.enter_context(serving_metrics(self._exporter_port, self._exposition))
             stack.enter_context(running_server(self._folder, self.port, "prometheus", *options))
             wait_until(lambda: self.query("vector(1)"), 60, "Prometheus answers")
             self._running = stack.pop_all()
@@ -125,23 +125,24 @@ class PrometheusServer:
                 lines.append(f"{name} {value}\n")
         return "".join(lines).encode()
 
-    @contextlib.contextmanager
-    def _exporter(self) -> Iterator[None]:
-        exposition = self._exposition
 
-        class Handler(BaseHTTPRequestHandler):
-            def do_GET(self) -> None:
-                self.send_response_only(200)
-                self.send_header("Content-Type", "text/plain; version=0.0.4")
-                with contextlib.suppress(ConnectionError):  # The scrape has timed out.
-                    self.end_headers()
-                    self.wfile.write(exposition())
+@contextlib.contextmanager
+def serving_metrics(port: int, exposition: Callable[[], bytes]) -> Iterator[str]:
+    """Answer each scrape with the result of `exposition`, and yield the address."""
 
-        with ThreadingHTTPServer(("127.0.0.1", self._exporter_port), Handler) as server:
-            thread = threading.Thread(target=server.serve_forever)
-            thread.start()
-            try:
-                yield
-            finally:
-                server.shutdown()
-                thread.join()
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response_only(200)
+            self.send_header("Content-Type", "text/plain; version=0.0.4")
+            with contextlib.suppress(ConnectionError):  # The scrape has timed out.
+                self.end_headers()
+                self.wfile.write(exposition())
+
+    with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        try:
+            yield f"127.0.0.1:{port}"
+        finally:
+            server.shutdown()
+            thread.join()

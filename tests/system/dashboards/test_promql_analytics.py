@@ -13,7 +13,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from raftchaos.cli.prometheus_query import query_range
+from raftchaos.cli.prometheus_series import read_series
+from raftchaos.cli.prometheus_server import prometheus_client
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.requirements import require_programs
@@ -105,8 +106,9 @@ def test_the_step_is_never_finer_than_the_samples(prometheus: str, arguments: li
     assert f"steps of {step}:" in process.stdout, process.stderr
 
 
-def test_a_new_series_is_read_at_the_interval_of_its_samples(prometheus: str) -> None:
-    step, readings = query_range(prometheus, "just_started", END - 3600, END, 5)
+async def test_a_new_series_is_read_at_the_interval_of_its_samples(prometheus: str) -> None:
+    with prometheus_client(prometheus, {}) as client:
+        step, readings = await read_series(client, "just_started", start=None, end=END, step=5, span=3600)
     assert (step, len(readings["just_started"])) == (5, 21)
 
 
@@ -129,5 +131,5 @@ def test_an_unusable_query_is_explained(prometheus: str, arguments: list[str], m
 
 def test_a_wrong_address_is_explained_without_its_password(prometheus: str) -> None:
     process = analytics(prometheus.replace("//", "//user:planted-password@") + "/wrong", "trend", LATENCY)
-    assert "found status 404" in process.stderr
+    assert "(status 404)" in process.stderr
     assert "planted-password" not in process.stderr

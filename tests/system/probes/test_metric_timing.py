@@ -12,10 +12,10 @@ import pytest
 import yaml
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
+from raftchaos.probes.catalog.base import WebParameters
+from raftchaos.probes.metrics.client import PrometheusClient, RequestLimits
 from raftchaos.probes.metrics.inspector import Inspection, QueryInspector
 from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
-from raftchaos.probes.probers.prometheus import PrometheusProber
 from raftchaos.probes.results.metric_timing import QueryTiming, SeriesCounts
 from raftchaos.probes.results.probe_failures import (
     MetricOutOfRange,
@@ -80,12 +80,9 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 def inspect(url: str, query: str) -> Inspection:
-    probe = ResolvedProbe("query", "prometheus", {"url": url, "query": query}, {"below": 1})
 
     async def run() -> Inspection:
-        parameters = PrometheusParameters(url=url, query="vector(0)")
-        server = PrometheusProber(parameters, PrometheusExpected(below=1), DirectAccess(ProbePolicy(), probe))
-        await server.prepare(30)
+        server = PrometheusClient(WebParameters(url=url), DirectAccess(ProbePolicy()), RequestLimits(30))
         return await QueryInspector(query, server).inspect(1000 * NOW)
 
     return asyncio.run(finish_closing_after(run()))

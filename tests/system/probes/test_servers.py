@@ -236,7 +236,7 @@ async def test_an_alert_that_is_pending_again_and_again_is_reported(prometheus: 
 def test_a_server_that_is_not_a_monitoring_system_proves_nothing(nginx: str) -> None:
     server = {"url": f"{nginx}/health", "verify": False}
     failure = probe_failure("prometheus", {**server, "query": "up"}, equals=1)
-    assert failure == QueryRejected('{"status": "up", "orders": 3}')
+    assert failure == InvalidMonitoringResponse(200, '{"status": "up", "orders": 3}')
     failure = probe_failure("alert", {"url": nginx, "verify": False, "names": ["a"]})
     assert isinstance(failure, InvalidMonitoringResponse)
     assert failure.status == 503

@@ -28,9 +28,18 @@ def test_an_entry_becomes_an_objective_that_a_peer_accepts() -> None:
     validate_objectives(objectives, "request")
 
 
+@pytest.mark.parametrize("header", ["X-Scope-OrgID", "THANOS-TENANT", "AccountID", "x-tenant-id"])
+def test_a_tenant_is_named_in_plain_text_over_plain_http(header: str) -> None:
+    (objective,) = read({**ENTRY, "prometheus": "http://mimir/prometheus", "headers": {header: "team-a"}})
+    assert isinstance(objective.source, PrometheusSource)
+    assert objective.source.probe_parameters()["headers"] == {header: "team-a"}
+    validate_objectives([objective], "request")
+
+
 @pytest.mark.parametrize(
     ("fields", "expected"),
     [
+        ({"headers": {"X-Tenant-Token": "hunter2"}}, "name a secret"),
         ({"headers": {"Authorization": "Bearer hunter2"}}, "name a secret"),
         ({"prometheus": "https://user:hunter2@prometheus"}, "without credentials"),
         ({"prometheus": "https://prometheus?key=hunter2"}, "without ? and #"),

@@ -15,6 +15,8 @@ from tests.support.cli import CliResult
         (["--prometheus", "https://user:hunter2@prometheus"], "without credentials"),
         (["--secret-header", "Authorization=Bearer hunter2"], "headers.Authorization"),
         (["--secret-header", "Authorization: hunter2"], "HEADER=SECRET"),
+        (["--header", "Authorization=Bearer hunter2"], "name a secret"),
+        (["--header", "hunter2"], "HEADER=VALUE"),
         (["--below", "nan"], "below, expected a finite number"),
     ],
 )

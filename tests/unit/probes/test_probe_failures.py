@@ -168,6 +168,17 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
         'found "<html>" (status 502), expected JSON from Prometheus or Alertmanager',
     ),
     (probe_failures.QueryRejected("parse error"), "the monitoring system returned an error: parse error"),
+    (probe_failures.MonitoringFailed("timed out"), "the monitoring system could not answer: timed out"),
+    (probe_failures.MonitoringBusy(60), "the monitoring system is busy, and has asked for a pause of 60 s"),
+    (probe_failures.PartialMonitoringResponse("no store"), "the monitoring system's response is incomplete: no store"),
+    (
+        probe_failures.NoMatchingAlertRule('{severity="page"}', 3),
+        'no rule of the monitoring system can raise the selected alerts for {severity="page"}',
+    ),
+    (
+        probe_failures.NoMatchingAlertRule('{severity="page"}', 0),
+        "the monitoring system lists no alerting rules; with VictoriaMetrics, give the address of vmalert",
+    ),
     (
         probe_failures.UnsupportedResultType("matrix"),
         "the query returned a matrix, expected a scalar or an instant vector",
@@ -214,7 +225,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (
         probe_failures.AlertRuleMissing(("Errors", "Latency")),
-        "the monitoring system has no alert Errors and no Latency, expected the name of a rule",
+        "the monitoring system has no alert Errors and no Latency, expected an active rule",
     ),
     (
         probe_failures.AlertRuleBroken("Errors", "too many samples"),

@@ -138,8 +138,8 @@ async def test_the_sandboxed_process_runs_every_type_of_probe(
             # The C library rejects a name that begins with a hyphen without asking a name server.
             "no name": ("http", {"url": "http://-a.schön.invalid/"}, {}, "hostNotFound"),
             "link-local": ("tcp", {"address": LINK_LOCAL_ADDRESS}, {}, "addressForbidden"),
-            "prometheus": ("prometheus", {"url": url, "query": "up"}, {"equals": 1}, "queryRejected"),
-            "alert": ("alert", {"url": url, "names": ["down"]}, {}, "queryRejected"),
+            "prometheus": ("prometheus", {"url": url, "query": "up"}, {"equals": 1}, "invalidMonitoringResponse"),
+            "alert": ("alert", {"url": url, "names": ["down"]}, {}, "invalidMonitoringResponse"),
             "kubernetes": ("kubernetes", {}, {}, "helperFailed"),
             "command": ("command", {"command": ["check"]}, {"output": {"contains": f"command {os.getuid()}"}}, None),
             "process": ("process", {"commandLine": "*pytest*"}, {}, None),

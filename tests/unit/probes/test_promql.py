@@ -6,7 +6,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftchaos.probes.metrics.promql import PromQlError, Selector, find_selectors, parse_duration_ms
+from raftchaos.probes.metrics.expressions import Metric, parse
+from raftchaos.probes.metrics.promql import (
+    PromQlError,
+    Selector,
+    find_matchers,
+    find_selectors,
+    format_labels,
+    name_selector,
+    parse_duration_ms,
+)
 
 MINUTE = 60_000
 
@@ -64,3 +73,18 @@ def test_no_text_raises_another_error(query: str) -> None:
         find_selectors(query)
     except PromQlError:
         return
+
+
+@pytest.mark.parametrize(
+    "selector", ['{"http.total", "k8s.pod"="a", job="b"}', """{"job"="b", # "no"\n 'http.total',"k8s.pod" = `a`}"""]
+)
+def test_quoted_names_are_read_like_plain_ones(selector: str) -> None:
+    (found,) = find_selectors(f'sum by ("k8s.pod") (rate({selector}[5m]))')
+    assert (found.name, found.text, found.range_ms) == ("http.total", selector, 300_000)
+    assert find_matchers(found.target_matchers) == {("job", "=", "b")}
+    assert parse(selector) == Metric("http.total", frozenset({("k8s.pod", "=", "a"), ("job", "=", "b")}))
+
+
+def test_only_special_names_are_written_in_quotes() -> None:
+    assert [name_selector("job:up:sum"), name_selector("http.total")] == ["job:up:sum", '{"http.total"}']
+    assert format_labels({"job": "a", "k8s.pod": "b"}) == '{job="a", "k8s.pod"="b"}'

@@ -19,6 +19,7 @@ from raftchaos.probes.catalog.prometheus import PrometheusExpected
 from raftchaos.probes.http.prober import number_at
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.response_checks import check_latency, check_response
+from raftchaos.probes.metrics.responses import decode_instant
 from raftchaos.probes.probers.base import (
     PROBE_CHECK_CPU_SECONDS,
     ProbePolicy,
@@ -27,16 +28,8 @@ from raftchaos.probes.probers.base import (
     check_text,
 )
 from raftchaos.probes.probers.kubernetes import KubernetesProber
-from raftchaos.probes.probers.prometheus import (
-    check_values,
-    evaluate_alertmanager_alerts,
-    find_firing_alert,
-    parse_query_values,
-)
+from raftchaos.probes.probers.prometheus import check_values, labelled_values
 from raftchaos.probes.results.probe_failures import (
-    AlertFiring,
-    AlertRuleBroken,
-    AlertRuleMissing,
     BodyPartlySearched,
     CountOutOfRange,
     EmptyQueryResult,
@@ -48,7 +41,9 @@ from raftchaos.probes.results.probe_failures import (
     JsonPathNotFound,
     JsonValueMismatch,
     MetricOutOfRange,
+    MonitoringFailed,
     NonNumericSample,
+    PartialMonitoringResponse,
     PatternNotMatched,
     ProbeFailure,
     QueryRejected,
@@ -127,8 +122,8 @@ def test_latency_fails_only_above_a_limit() -> None:
     assert check_latency(100, 250) == SlowResponse(250, 100)
 
 
-def prometheus(result: object, kind: str = "vector") -> HttpResponse:
-    return http(body=json.dumps({"status": "success", "data": {"resultType": kind, "result": result}}))
+def prometheus(result: object, kind: str = "vector", **fields: object) -> HttpResponse:
+    return http(body=json.dumps({"status": "success", "data": {"resultType": kind, "result": result}, **fields}))
 
 
 def vector(*values: str) -> list[dict[str, Any]]:
@@ -139,6 +134,7 @@ QUERY_CASES: list[tuple[PrometheusExpected, HttpResponse, ProbeFailure | None]] 
     (PrometheusExpected(below=2), prometheus([0, "1"], "scalar"), None),
     (PrometheusExpected(below=1), prometheus([0, "1"], "scalar"), MetricOutOfRange(1, "below", 1)),
     (PrometheusExpected(below=1), prometheus([0, "+Inf"], "scalar"), MetricOutOfRange("inf", "below", 1)),
+    (PrometheusExpected(below=2), prometheus(vector("1"), warnings=["PromQL info: might not be a counter"]), None),
     (PrometheusExpected(above=0, below=2), prometheus(vector("1", "1.5")), None),
     (PrometheusExpected(above=1), prometheus(vector("2", "+Inf", "1")), MetricOutOfRange(1, "above", 1, '{job="j2"}')),
     (PrometheusExpected(equals=1), prometheus(vector("1", "NaN", "0")), MetricOutOfRange(0, "equals", 1, '{job="j2"}')),
@@ -152,7 +148,10 @@ INCONCLUSIVE_QUERIES = [
     (prometheus([{"metric": {}, "histogram": []}]), NonNumericSample("histogram")),
     (http(400, '{"status": "error", "error": "parse error"}'), QueryRejected("parse error")),
     (http(502, "<html>Bad Gateway"), InvalidMonitoringResponse(502, "<html>Bad Gateway")),
-    (http(body="[]"), QueryRejected("[]")),
+    (http(body="[]"), InvalidMonitoringResponse(200, "[]")),
+    (http(503, '{"status": "error", "error": "query timed out"}'), MonitoringFailed("query timed out")),
+    (prometheus(vector("1"), warnings=["PromQL info: a", "store is down"]), PartialMonitoringResponse("store is down")),
+    (prometheus(vector("1"), isPartial=True), PartialMonitoringResponse(None)),
 ]
 
 
@@ -160,7 +159,7 @@ INCONCLUSIVE_QUERIES = [
 def test_query_values_are_checked_against_their_bounds(
     expected: PrometheusExpected, response: HttpResponse, failure: ProbeFailure | None
 ) -> None:
-    assert check_values(expected, parse_query_values(response)) == failure
+    assert check_values(expected, labelled_values(decode_instant(response))) == failure
 
 
 @pytest.mark.parametrize(
@@ -181,34 +180,8 @@ def test_only_a_json_number_is_available_to_conditions(body: str, number: float 
 @pytest.mark.parametrize(("response", "failure"), INCONCLUSIVE_QUERIES)
 def test_a_query_without_a_number_is_inconclusive(response: HttpResponse, failure: ProbeFailure | None) -> None:
     with pytest.raises(ProbeUnavailableError) as caught:
-        check_values(PrometheusExpected(equals=1), parse_query_values(response))
+        check_values(PrometheusExpected(equals=1), labelled_values(decode_instant(response)))
     assert caught.value.failure == failure
-
-
-def rules(state: str, health: str = "ok") -> HttpResponse:
-    alert = {"labels": {"alertname": "Errors", "severity": "page"}, "state": state}
-    rule = {"type": "alerting", "name": "Errors", "alerts": [alert], "health": health, "lastError": "too many"}
-    return http(body=json.dumps({"status": "success", "data": {"groups": [{"rules": [rule, {"type": "recording"}]}]}}))
-
-
-def test_alerts_of_a_prometheus() -> None:
-    failure = AlertFiring("Errors", '{severity="page"}')
-    assert find_firing_alert(rules("firing"), ["Errors"], {}) == failure
-    assert find_firing_alert(rules("firing"), [], {"severity": "page"}) == failure
-    assert find_firing_alert(rules("firing"), ["Errors"], {"severity": "info"}) is None
-    assert find_firing_alert(rules("pending"), ["Errors"], {}) is None
-    assert raised_failure(find_firing_alert, rules("firing"), ["Errors", "Erors"], {}) == AlertRuleMissing(("Erors",))
-    assert raised_failure(find_firing_alert, rules("pending", "err"), ["Errors"], {}) == AlertRuleBroken(
-        "Errors", "too many"
-    )
-
-
-def test_alerts_of_an_alertmanager() -> None:
-    times = {"updatedAt": "1970-01-01T00:00:07.5Z", "endsAt": "1970-01-01T00:04:00Z"}
-    response = http(body=json.dumps([{"labels": {"alertname": "Errors", "severity": "page"}, **times}]))
-    failure = AlertFiring("Errors", '{severity="page"}')
-    assert evaluate_alertmanager_alerts(response, ["Errors"], {}) == (failure, 240, 7.5)
-    assert evaluate_alertmanager_alerts(response, ["Others"], {}) == (None, 0, 7.5)
 
 
 def pod(uid: str, restarts: int = 0, *, ready: bool = True) -> dict[str, Any]:

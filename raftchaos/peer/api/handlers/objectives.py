@@ -95,7 +95,7 @@ async def query_values(context: Context, request: web.Request) -> web.StreamResp
     result = await context.services.collector.read_values(body.source)
     if not isinstance(result, QueryProblem):
         return json_response(QueryValues(series=result))
-    if result.kind is QueryProblemKind.NO_ACCESS:
+    if result.kind not in (QueryProblemKind.INVALID_QUERY, QueryProblemKind.NO_SERIES):
         raise Refused(f"{context.services.name} cannot query Prometheus: {result.message}", hint=result.hint)
     raise UsageError(result.message, hint=result.hint)
 

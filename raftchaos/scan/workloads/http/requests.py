@@ -10,9 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-import time
 from collections.abc import Mapping, Sequence
-from email.utils import parsedate_to_datetime
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +19,7 @@ from msgspec.structs import replace
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.error_text import format_expectation
 from raftchaos.probes.http.captures import CapturedValue
-from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.http.response import HttpResponse, retry_after_seconds
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.http.sequence import ExpectationCheck, generated_values
 from raftchaos.probes.http.service_client import HttpRequest, ServiceClient, ServiceUnreachableError
@@ -294,16 +292,6 @@ def _is_permanent(failure: ProbeFailure) -> bool:
     if isinstance(cause, TlsHandshakeFailed):
         return cause.verify_error is not None
     return isinstance(cause, SecretUnavailable | CertificatesUnreadable | AddressForbidden | InvalidHttpResponse)
-
-
-def retry_after_seconds(response: HttpResponse | None) -> float | None:
-    """Return the pause that `Retry-After` asks for, as seconds or as a date (RFC 9110, section 10.2.3), if any."""
-    text = "" if response is None else response.headers.get("Retry-After", "").strip()
-    if re.fullmatch(r"[0-9]{1,9}(\.[0-9]+)?", text):
-        return float(text)
-    with contextlib.suppress(ValueError, OverflowError):
-        return max(0.0, parsedate_to_datetime(text).timestamp() - time.time())
-    return None
 
 
 def bad_status_outcome(status: int, response: HttpResponse | None, detail: str = "") -> Outcome:

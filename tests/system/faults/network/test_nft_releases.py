@@ -16,7 +16,7 @@ from raftchaos.capture.compose import sidecar
 from raftchaos.faults.network import netns, nftables, tun
 from raftchaos.faults.runtime import sample_rules
 from raftchaos.faults.selection.model import Cgroup, SocketOwner
-from tests.support.host.nft_releases import unpack_nft
+from tests.support.host.debian_releases import unpack_programs
 from tests.support.requirements import find_program
 
 pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(900)]
@@ -37,7 +37,8 @@ WITH_CGROUP = 'mount -t tmpfs tmpfs /sys/fs/cgroup && mkdir /sys/fs/cgroup/shop 
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory):
     """This machine's nft, that of Debian 13, and the newest."""
-    return [find_program("nft"), *(unpack_nft(suite, tmp_path_factory.mktemp(suite)) for suite in ("trixie", "sid"))]
+    folders = [unpack_programs(suite, "nftables", tmp_path_factory.mktemp(suite)) for suite in ("trixie", "sid")]
+    return [find_program("nft"), *(folder / "nft" for folder in folders)]
 
 
 def run(nft, *arguments, text=""):
@@ -95,7 +96,7 @@ def test_the_owned_tables_of_a_delay(programs):
 
 
 def test_doctor_names_an_nft_that_is_too_old(tmp_path):
-    old_nft = unpack_nft("bullseye", tmp_path)
+    old_nft = unpack_programs("bullseye", "nftables", tmp_path) / "nft"
     script = f'mount --bind {old_nft} {find_program("nft")} && ip link set lo up && exec "$@"'
     doctor = [Path(sys.executable).with_name("raftchaos"), "doctor", "-o", "json"]
     command = ["unshare", "--mount", "--net", "sh", "-c", script, "sh", *doctor]

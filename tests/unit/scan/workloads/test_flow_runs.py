@@ -15,7 +15,7 @@ import pytest
 from aiohttp import web
 from multidict import CIMultiDict
 
-from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.http.response import HttpResponse, retry_after_seconds
 from raftchaos.scan.inputs.plan import ScanNotStarted, ScanPlan
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.results.progress import FlowStarted, RateLimitReached, ScanEvent
@@ -23,7 +23,6 @@ from raftchaos.scan.targets.traffic_guard import TrafficGuard
 from raftchaos.scan.workloads.flows import service as service_module
 from raftchaos.scan.workloads.flows.runner import StepRequest, ignore_response
 from raftchaos.scan.workloads.flows.service import ServiceFlows
-from raftchaos.scan.workloads.http.requests import retry_after_seconds
 from tests.support.simulated_shop.service import http_server
 from tests.support.waiting import until
 

@@ -1,4 +1,4 @@
-"""The program `nft` of other releases of Debian, unpacked from the archive that this machine uses."""
+"""Programs of other releases of Debian, unpacked from the archive that this machine uses."""
 
 from __future__ import annotations
 
@@ -9,8 +9,12 @@ _KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 _TIMEOUT_SECONDS = 300
 
 
-def unpack_nft(suite: str, folder: Path) -> Path:
-    """Unpack a suite's nft with all of its libraries into an empty folder, and return a script that runs it."""
+def unpack_programs(suite: str, package: str, folder: Path) -> Path:
+    """Unpack a suite's package with all of its libraries into an empty folder.
+
+    Returns:
+        A folder with a script that runs each program with those libraries, under the program's name.
+    """
     archive = _run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Origin: Debian", "Label: Debian").split()[0]
     (folder / "sources.list").write_text(f"deb [signed-by={_KEYRING}] {archive} {suite} main\n")
     for name in ("lists", "archives"):
@@ -27,19 +31,22 @@ def unpack_nft(suite: str, folder: Path) -> Path:
     }
     apt_get = ["apt-get", "-qq", *(f"--option={name}={value}" for name, value in settings.items())]
     _run(*apt_get, "update")
-    addresses = _run(*apt_get, "install", "--print-uris", "nftables").splitlines()
+    addresses = _run(*apt_get, "install", "--print-uris", package).splitlines()
     packages = [line.split()[1].partition("_")[0] for line in addresses]
     _run(*apt_get, "download", *packages, cwd=folder / "archives")
     root = folder / "root"
-    for package in (folder / "archives").glob("*.deb"):
-        _run("dpkg", "--extract", package, root)
+    for archive_file in (folder / "archives").glob("*.deb"):
+        _run("dpkg", "--extract", archive_file, root)
     library_folders = [*root.glob("lib/*-linux-gnu"), *root.glob("usr/lib/*-linux-gnu")]
     loader = next(path for libraries in library_folders for path in libraries.glob("ld-linux*.so.*"))
     library_path = ":".join(map(str, library_folders))
-    script = folder / "nft"
-    script.write_text(f'#!/bin/sh\nexec {loader} --library-path {library_path} {root}/usr/sbin/nft "$@"\n')
-    script.chmod(0o755)
-    return script
+    scripts = folder / "bin"
+    scripts.mkdir()
+    for program in (*root.glob("usr/bin/*"), *root.glob("usr/sbin/*")):
+        script = scripts / program.name
+        script.write_text(f'#!/bin/sh\nexec {loader} --library-path {library_path} {program} "$@"\n')
+        script.chmod(0o755)
+    return scripts
 
 
 def _run(*command: str | Path, cwd: Path | None = None) -> str:
