@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        grafana: ["11.6.0", "12.2.0"]
+        grafana: ["11.6.0", "12.4.10", "13.2.3"]
     defaults:
       run:
         shell: bash

@@ -22,9 +22,10 @@ from grafana.source.words import HTTP_STATUSES, YES_IS_BAD
 
 NAME: Final = "raftchaos-analytics"
 PURPOSE: Final = "What will cross a limit and when, and what the experiments did to the service."
-VARIABLES: Final = ("node", "proxy", "objective", "series", "lookahead")
+VARIABLES: Final = ("node", "proxy", "objective", "series")
 
-_SHORT_LOOKAHEAD: Final = "30m"
+_SHORT_LOOKAHEAD_MINUTES: Final = 30
+_LONG_LOOKAHEAD_MINUTES: Final = 24 * 60
 _WAITING_FOR_READINGS: Final = "Waiting for six minutes of readings of a selected series"
 _WAITING_FOR_OBJECTIVE: Final = "Waiting for an objective with enough readings"
 # The empty alternatives keep the series that have no proxy or no objective.
@@ -117,7 +118,7 @@ _LIMITS: Final = Row(
         forecast_panel(
             "disk use",
             AnalyzedSeries('metric="disk_percent"'),
-            "$lookahead",
+            _LONG_LOOKAHEAD_MINUTES,
             unit="percent",
             width=12,
             empty=_WAITING_FOR_READINGS,
@@ -126,13 +127,13 @@ _LIMITS: Final = Row(
             "an objective",
             # A series stays the same when another peer takes it over.
             AnalyzedSeries('objective=~"$objective"', identity="job, series"),
-            "$lookahead",
+            _LONG_LOOKAHEAD_MINUTES,
             unit="short",
             width=12,
             empty=_WAITING_FOR_OBJECTIVE,
         ),
         *(
-            forecast_panel(name, AnalyzedSeries(matcher), _SHORT_LOOKAHEAD, unit=unit, width=8, empty=empty)
+            forecast_panel(name, AnalyzedSeries(matcher), _SHORT_LOOKAHEAD_MINUTES, unit=unit, width=8, empty=empty)
             for name, matcher, unit, empty in (
                 ("CPU use", 'metric="cpu_percent"', "percent", _WAITING_FOR_READINGS),
                 ("memory use", 'metric="memory_percent"', "percent", _WAITING_FOR_READINGS),

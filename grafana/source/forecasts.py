@@ -11,7 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from grafana.source.panels import BLUE, GREEN, RED, Panel, center_on_present, lines
+from grafana.source.panels import BLUE, GREEN, RED, Panel, center_on_present, duration, lines
 from grafana.source.queries import SCOPE, SELECTED_NODES, Query, selector
 
 NO_CROSSING_SECONDS: Final = 10**9
@@ -53,8 +53,9 @@ class AnalyzedSeries:
         return f"bottomk(1, {rank} or 0 * {current} + {2 * NO_CROSSING_SECONDS})"
 
 
-def forecast_panel(name: str, series: AnalyzedSeries, lookahead: str, *, unit: str, width: int, empty: str) -> Panel:
-    """Draw the past and the forecast of the series closest to its limit, each for the duration `lookahead`."""
+def forecast_panel(name: str, series: AnalyzedSeries, minutes: int, *, unit: str, width: int, empty: str) -> Panel:
+    """Draw the past and the forecast of the series closest to its limit, each for this many minutes."""
+    lookahead = duration(minutes)
     same_series = f"on ({series.identity})"
     scrape_times = f"timestamp({selector('raftchaos_build_info')})"
     present = f"scalar(max(last_over_time({scrape_times}[{lookahead}:1m] @ end())))"
@@ -85,7 +86,7 @@ def forecast_panel(name: str, series: AnalyzedSeries, lookahead: str, *, unit: s
         empty=empty,
         width=width,
     )
-    return center_on_present(panel, lookahead)
+    return center_on_present(panel, minutes)
 
 
 def decomposition_panel(series: AnalyzedSeries, width: int) -> Panel:

@@ -129,20 +129,12 @@ def _series() -> builders.QueryVariable:
     return _query_variable("series", "Series", f"label_values({analyzed}, series)")
 
 
-def _lookahead() -> builders.CustomVariable:
-    # The values are hours, because Grafana's days follow daylight saving time, and those of Prometheus do not.
-    builder = builders.CustomVariable("lookahead").label("Look ahead").description("For disks and objectives")
-    builder.values("1 hour : 1h, 6 hours : 6h, 1 day : 24h, 7 days : 168h")
-    return builder.current(models.VariableOption(text="1 day", value="24h"))
-
-
-_OPTIONAL_VARIABLES: Final[dict[str, Callable[[], builders.QueryVariable | builders.CustomVariable]]] = {
+_OPTIONAL_VARIABLES: Final[dict[str, Callable[[], builders.QueryVariable]]] = {
     "node": _node,
     "task": _task,
     "proxy": _proxy,
     "objective": _objective,
     "series": _series,
-    "lookahead": _lookahead,
 }
 
 

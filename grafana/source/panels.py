@@ -138,13 +138,20 @@ def lines(
     return Panel(title, builder, width, height)
 
 
-def center_on_present(panel: Panel, duration: str) -> Panel:
-    """Make a panel show `duration` before and after the present, instead of the dashboard's time range.
+def center_on_present(panel: Panel, minutes: int) -> Panel:
+    """Make a panel show this many minutes before and after the present, instead of the dashboard's time range.
 
-    Grafana has no setting for the future, but it evaluates these two as date arithmetic after a minus sign.
+    Grafana has no setting for the future, but it evaluates the time shift as date arithmetic after a minus sign.
+    Grafana 12.4 joins both settings into one expression, and reads only eleven characters, as in `-48h-0m+24h`. A week
+    in hours does not fit, and days would follow daylight saving time, unlike those of Prometheus.
     """
-    panel.builder.time_from(f"{duration}-{duration}").time_shift(f"0m+{duration}").hide_time_override(True)
+    panel.builder.time_from(duration(2 * minutes)).time_shift(f"0m+{duration(minutes)}").hide_time_override(True)
     return panel
+
+
+def duration(minutes: int) -> str:
+    """Return a duration as Grafana and Prometheus both read it."""
+    return f"{minutes}m" if minutes % 60 else f"{minutes // 60}h"
 
 
 def states(

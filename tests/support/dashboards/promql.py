@@ -7,11 +7,11 @@ from typing import Any
 
 import promql_parser
 
-VARIABLES: Mapping[str, str] = {"$__rate_interval": "7m", "$__range": "1h", "$__interval": "1m", "$lookahead": "24h"}
+VARIABLES: Mapping[str, str] = {"$__rate_interval": "7m", "$__range": "1h", "$__interval": "1m"}
 """The durations that replace Grafana's time variables before an expression is parsed."""
 ALL_SELECTED: Mapping[str, str] = dict.fromkeys(
     ("$job", "$instance", "$node", "$task", "$proxy", "$objective", "${series:regex}"), ".+"
-) | {"$lookahead": "24h"}
+)
 """The default value of each variable of the dashboards."""
 
 
