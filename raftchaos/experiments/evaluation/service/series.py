@@ -34,7 +34,7 @@ from raftchaos.experiments.state.damage import (
     StoredDamage,
     short_name,
 )
-from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.runs import Run, Survival
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.faults.spec.resolved import ResolvedStep
@@ -268,6 +268,8 @@ class ServiceSeries(ProbeSeries):
             last_run = max(until_runs, key=lambda run: run.active_ms)
             keep_alive_ms = self.keep_alive_ms(last_run.active_ms)
             limit_ms = until_recovered_limit_ms(task, orchestration.step_of(last_run.id), keep_alive_ms)
+            if last_run.survival is Survival.SURVIVED:
+                limit_ms = MAX_INT64  # The run may drain beyond the limit, and what fails then is due to its end.
             expectations = expectations._replace(until_recovered_ms=limit_ms)
         return _fault_periods(task, runs), expectations
 

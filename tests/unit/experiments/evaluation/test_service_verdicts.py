@@ -21,6 +21,7 @@ from raftchaos.experiments.reasons.assertions import DefectiveWrites, JobsNotDon
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.experiments.reasons.steady_state import NotRecoveredUnderFault
 from raftchaos.experiments.state.evaluation import Evaluation, StoredAssertionResult
+from raftchaos.experiments.state.runs import Run
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
@@ -271,6 +272,23 @@ def test_a_client_gets_130_seconds_or_its_keep_alive_time(
     task = driver.finish("t")
     assert task.verdict == verdict
     assert task.evaluation.time_to_recovery_ms is not None, "the revert repairs the service"
+
+
+class DrainingDriver(ObservedDriver):
+    """A cluster whose node drains a run until 140 s after its start, as it may for a new address."""
+
+    def _go_on(self, run: Run, name: str) -> bool:
+        is_draining = run.status is RunStatus.REVERTING and self.now_ms - run.active_ms < 140_000
+        return not is_draining and super()._go_on(run, name)
+
+
+@pytest.mark.simulation
+def test_errors_while_a_judged_step_drains_do_not_fail_it() -> None:
+    def behavior(driver: ObservedDriver) -> ServiceActivity:
+        is_draining = any(run.status is RunStatus.REVERTING for run in driver.state.runs_of("t"))
+        return FAILING_SHOP if is_draining or 0 < (fault_seconds(driver) or 0) <= 100 else SHOP
+
+    assert DrainingDriver(behavior, FAILOVER).finish("t").verdict == "passed"
 
 
 @pytest.mark.parametrize(("outage_seconds", "verdict"), [(20, "passed"), (999, "failed")])
