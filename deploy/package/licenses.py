@@ -1,6 +1,6 @@
 """Collects the licenses of all software in the package, in a folder NAME-VERSION for each. A missing one is an error.
 
-Usage: licenses.py CONDA_PREFIX SITE_PACKAGES TARGET
+Usage: licenses.py CONDA_ENVIRONMENTS SITE_PACKAGES TARGET
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ class Component:
         return [file for file in files if _LICENSE_PATH.search(str(file)) and file.parts[0] != "recipe"]
 
 
-def conda_packages(prefix: Path) -> Iterator[Component]:
-    """Yield the packages of a conda environment. Their licenses are not installed, but stay in conda's cache."""
-    for file in prefix.glob("conda-meta/*.json"):
+def conda_packages(environments: Path) -> Iterator[Component]:
+    """Yield the packages of the conda environments in a folder. Their licenses are only in conda's cache."""
+    for file in environments.glob("*/conda-meta/*.json"):
         record = json.loads(file.read_bytes())
         yield Component(record["name"], record["version"], Path(record["extracted_package_dir"], "info"))
 
@@ -61,9 +61,9 @@ def copy_licenses(component: Component, target: Path) -> bool:
     return bool(sources)
 
 
-def main(conda_prefix: Path, site_packages: Path, target: Path) -> None:
+def main(conda_environments: Path, site_packages: Path, target: Path) -> None:
     """Copy all licenses, and exit with an error if a component has none."""
-    components = [*conda_packages(conda_prefix), *wheels(site_packages)]
+    components = [*conda_packages(conda_environments), *wheels(site_packages)]
     unlicensed = [component.name for component in components if not copy_licenses(component, target)]
     if unlicensed:
         sys.exit(f"found no license of {', '.join(unlicensed)}; add a file with that name to {_SUPPLEMENTS}")

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Usage: payload.sh ROOT WHEEL
-# Builds the tree of files that the .deb and the .rpm install, for this machine's architecture. Needs micromamba and binutils.
+# Usage: payload.sh ROOT WHEEL|CHECKOUT
+# Builds the files of the .deb, the .rpm and the image, for this machine's architecture. Needs micromamba and binutils, but no Python.
 # The tree has its own CPython and the locked wheels, so that one build runs on every distribution with glibc 2.28.
 set -euo pipefail
 umask 022
-root=$(realpath -m "$1") wheel=$(realpath "$2") sources=$(realpath "$(dirname "$0")")
+root=$(realpath -m "$1") project=$(realpath "$2") sources=$(realpath "$(dirname "$0")")
 checkout=$(realpath "$sources/../..")
 machine=$(uname -m)
 glibc_minor=28
@@ -18,16 +18,24 @@ done
 [ ! -e "$root" ] || { echo "$root exists already" >&2; exit 1; }
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-conda=$work/conda
+environments=$work/environments
 
 python() { "$home/bin/python" -I -B "$@"; }
 # The tree is not at its prefix yet, so its OpenSSL has to be told where this machine's TLS roots are.
 pip() { SSL_CERT_DIR=${SSL_CERT_DIR:-/etc/ssl/certs} python -m pip --quiet --disable-pip-version-check "$@"; }
 
-install_python() {
+# Installs the pins on standard input into a new conda environment with the given name.
+create_environment() {
   # Python finds its own files, but the paths of OpenSSL's roots and of the time zones are compiled in.
-  xargs micromamba create --quiet --yes --no-deps --always-copy --no-pyc --prefix "$conda" --relocate-prefix $prefix \
-    --override-channels --channel conda-forge < "$sources/python-$machine.lock"
+  xargs micromamba create --quiet --yes --no-deps --always-copy --no-pyc --prefix "$environments/$1" --relocate-prefix $prefix \
+    --override-channels --channel conda-forge
+}
+
+install_python() {
+  # lock-python.sh says why SQLite is resolved on its own.
+  grep ^libsqlite= "$sources/python-$machine.lock" | create_environment sqlite
+  grep -v ^libsqlite= "$sources/python-$machine.lock" | create_environment python
+  local conda=$environments/python
   interpreter=$(basename "$(realpath "$conda/bin/python")")
   stdlib=$home/lib/$interpreter
   libraries=$stdlib/site-packages
@@ -38,12 +46,12 @@ install_python() {
   rm -rf "$stdlib"/{test,idlelib,tkinter,turtledemo,turtle.py,ensurepip,curses,config-*,*.orig,site-packages/conda-site.pth}
   rm "$stdlib"/lib-dynload/{_tkinter,_curses,readline,_uuid,_test,_ctypes_test,xx,_xx}*
   for name in $(readelf --dynamic "$stdlib"/lib-dynload/*.so | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p' | sort -u); do
-    [ ! -e "$conda/lib/$name" ] || cp --dereference "$conda/lib/$name" "$home/lib/"
+    find "$environments"/*/lib -maxdepth 1 -name "$name" -exec cp --dereference {} "$home/lib/" ';'
   done
   strip --strip-unneeded "$home/bin/$interpreter" "$stdlib"/lib-dynload/*.so "$home"/lib/*.so.*
 
   # The TLS roots and the time zones are the host's, so that they follow its updates and its administrator.
-  # pack.sh adds the link to the bundle of roots, whose path depends on the distribution.
+  # Each format adds the link to the bundle of roots, whose path depends on the distribution.
   mkdir "$home"/{ssl,share}
   ln -s /etc/ssl/certs "$home/ssl/certs"
   ln -s /usr/share/zoneinfo "$home/share/zoneinfo"
@@ -54,9 +62,9 @@ install_wheels() {
   local platforms=(--platform "manylinux2014_$machine")
   for minor in $(seq 17 $glibc_minor); do platforms+=(--platform "manylinux_2_${minor}_$machine"); done
   # PySyncObj is pure Python, but is published only as source.
-  pip wheel --no-deps --wheel-dir "$work/wheels" --constraint "$checkout/requirements.lock" pysyncobj
+  pip wheel --no-deps --wheel-dir "$work/wheels" --constraint "$checkout/requirements.lock" pysyncobj "$project"
   pip install --root-user-action ignore --target "$libraries" --no-compile --only-binary :all: "${platforms[@]}" \
-    --find-links "$work/wheels" --constraint "$checkout/requirements.lock" "${wheel}[mongodb]"
+    --find-links "$work/wheels" --constraint "$checkout/requirements.lock" "$(echo "$work"/wheels/raftchaos-*.whl)[mongodb]"
   rm -r "${libraries:?}/bin"
   rm -f "$libraries"/*.dist-info/direct_url.json                 # It has a path of the machine that built the wheel.
   find "$libraries" -type d -name tests -prune -exec rm -r {} + # The tests of numpy and others are a sixth of the total.
@@ -75,7 +83,7 @@ install_other_files() {
 
 install_python
 install_wheels
-python "$sources/licenses.py" "$conda" "$libraries" "$home/licenses"
+python "$sources/licenses.py" "$environments" "$libraries" "$home/licenses"
 python "$sources/linkage.py" "$home" "2.$glibc_minor"
 install_other_files
 # With all bytecode in the package, Python writes no file that the package manager does not know.
