@@ -14,7 +14,7 @@ PYTEST := $(BIN)/python -m pytest
 # Pass HALF=scan or HALF=cluster to `make test` to leave out the tests of the other half.
 HALF =
 IMAGE := dist/raftchaos-image.tar
-# The tree of files that both the .deb and the .rpm install.
+# The tree of files that the .deb, the .rpm and the image share.
 PAYLOAD := build/payload
 
 # Benchmarks and tests start hundreds of peers. Without cached bytecode, each would compile raftchaos again.
@@ -41,7 +41,7 @@ help:
 	@echo "make bench     run the benchmarks that the documentation cites (as root)"
 	@echo "make soak      run 10,000 simulated clusters, 100,000 generated documents, repeated kills, random failures and all scans (hours; as root)"
 	@echo "make lock      write the installed versions to requirements.lock"
-	@echo "               'make lock-python' pins the newest Python and OpenSSL for the .deb and the .rpm"
+	@echo "               'make lock-python' pins the newest Python and OpenSSL for the packages and the image"
 	@echo "make clean     remove the environment, the builds and the caches"
 	@echo "CONTRIBUTING.md explains .ci/run, and how to run the other tests with pytest."
 
@@ -114,26 +114,25 @@ bench: $(READY)
 	$(BIN)/python benchmarks/verdicts.py
 	$(BIN)/python benchmarks/scan.py
 
-# The image is built from Debian 12 packages, without Docker. Elsewhere, use: docker build -f deploy/Dockerfile -t raftchaos:0.5.0 .
-$(IMAGE): $(READY) deploy/Dockerfile $(wildcard $(shell git ls-files raftchaos cli deploy/image 2> /dev/null))
-	rm -rf build/image dist
+# The image is built from the payload and Debian 12 packages, without Docker. Elsewhere, use: docker build -f deploy/Dockerfile -t raftchaos:0.5.0 .
+$(IMAGE): $(READY) deploy/Dockerfile $(wildcard $(shell git ls-files raftchaos cli deploy/image deploy/package 2> /dev/null))
+	rm -rf build/image dist $(PAYLOAD)
 	$(BIN)/python -m build
-	PYTHON=$(CURDIR)/$(BIN)/python deploy/image/files.sh build/image dist/*.whl
+	deploy/package/payload.sh $(PAYLOAD) dist/*.whl
+	deploy/image/files.sh build/image $(PAYLOAD)
 	$(BIN)/python -m deploy.image.pack build/image raftchaos:$$($(BIN)/python -c 'import raftchaos; print(raftchaos.__version__)') $@
 
 # setuptools would add the files that an earlier build has left in build/lib.
-payload: $(INSTALLED)
-	rm -rf build/lib build/wheel $(PAYLOAD)
-	$(BIN)/python -m pip wheel --disable-pip-version-check --quiet --no-deps --wheel-dir build/wheel .
-	deploy/package/payload.sh $(PAYLOAD) build/wheel/*.whl
+payload:
+	rm -rf build/lib $(PAYLOAD)
+	deploy/package/payload.sh $(PAYLOAD) .
 
 deb rpm: payload
 	deploy/package/pack.sh $@ $(PAYLOAD) dist
 
 dist: $(READY)
-	rm -rf $(IMAGE) $(PAYLOAD)
+	rm -f $(IMAGE)
 	$(MAKE) $(IMAGE)
-	deploy/package/payload.sh $(PAYLOAD) dist/*.whl
 	deploy/package/pack.sh deb $(PAYLOAD) dist
 	deploy/package/pack.sh rpm $(PAYLOAD) dist
 	$(BIN)/python -m twine check --strict dist/*.whl dist/*.tar.gz

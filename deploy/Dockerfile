@@ -1,9 +1,10 @@
 # docker build -f deploy/Dockerfile -t raftchaos:0.5.0 .
-# Without Docker `make dist` makes the same image: its files come from image/files.sh, its settings from here.
+# Without Docker `make dist` makes the same image: its files come from the same two scripts, its settings from here.
 FROM debian:12-slim AS built
-RUN apt-get update && apt-get install -y --no-install-recommends python3-pip
+RUN apt-get update && apt-get install -y --no-install-recommends binutils ca-certificates
+COPY --from=mambaorg/micromamba:2 /bin/micromamba /usr/local/bin/
 COPY . /src
-RUN /src/deploy/image/files.sh /image
+RUN /src/deploy/package/payload.sh /payload /src && /src/deploy/image/files.sh /image /payload
 
 FROM scratch
 COPY --from=built /image /
