@@ -1,4 +1,4 @@
-"""Tests that the Debian package is installed, upgraded, removed and purged under real systemd."""
+"""Tests that the .deb and the .rpm are installed, upgraded, removed and purged under real systemd."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ from typing import Final
 
 import pytest
 
+from raftchaos._version import VERSION
 from raftchaos.cli.signals import SIGNAL_EXIT_BASE
 from raftchaos.common.identity.tokens import new_join_token, parse_join_token
 from tests.support.host.packaged_hosts import hosts_with_package, printed_join_command
 from tests.support.host.systemd_host import SystemdHost
-from tests.support.packages import NEXT_VERSION, next_package
+from tests.support.packages import NEXT_VERSION, built_package, next_package, released_deb
 from tests.support.paths import REPOSITORY_ROOT
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(1800)]
@@ -25,6 +26,12 @@ INSTALL: Final = "apt-get install -y ./raftchaos_*.deb"
 REMOVE: Final = "apt-get remove -y raftchaos"
 PURGE: Final = "apt-get purge -y raftchaos"
 APT_FAILED: Final = 100
+# The RPM database of a Debian host is empty, so it knows of no dependency.
+RPM_INSTALL: Final = "rpm --upgrade --nodeps"
+RPM_REMOVE: Final = "rpm --erase raftchaos"
+RPM_PURGE: Final = "rm -rf /etc/raftchaos /var/lib/raftchaos /run/raftchaos"
+COMMIT_OF_0_4_0: Final = "d5dd9402b"
+RELOAD_WARNING: Final = "has not confirmed its reload"
 CHECK_REVERTS_ARE_CONFIRMED: Final = "raftchaos fault list"  # It exits with 6 otherwise.
 CONFIG: Final = "/etc/raftchaos/peer.yaml"
 JOURNAL: Final = "/var/lib/raftchaos/undo/journal"
@@ -68,6 +75,29 @@ def install_flag_file_fault(host: SystemdHost) -> None:
         f"cp -r {REPOSITORY_ROOT}/examples/plugins/python plugin",
         f"{pip_install} --no-deps --target /usr/local/lib/raftchaos ./plugin",
     )
+
+
+def start_web_service(host: SystemdHost) -> None:
+    """Start a web server, and configure a proxy for it."""
+    host.start_unit("web", f"{sys.executable} -m http.server --protocol HTTP/1.1 --bind 127.0.0.1 8000")
+    host.write(CONFIG, PROXY_SETTINGS)
+
+
+def start_client(host: SystemdHost) -> None:
+    """Start a client that sends requests through the proxy, on one connection."""
+    host.start_unit("client", KEPT_ALIVE_CLIENT, "StandardOutput=null\nStandardError=append:/srv/statuses")
+    host.repeat_until("cat /srv/statuses", "200 0")
+
+
+def assert_client_was_undisturbed(host: SystemdHost) -> None:
+    """Assert that the client still gets responses, and has needed no second connection."""
+    assert "200 0" in host.run("timeout 60 tail -n 0 -f /srv/statuses | head -n 1")
+    first_request, *later_requests = host.run("cat /srv/statuses").splitlines()
+    assert (first_request, set(later_requests)) == ("200 1", {"200 0"})
+
+
+def peer_status(host: SystemdHost) -> dict:
+    return json.loads(host.run("raftchaos status --wait -o json"))
 
 
 def assert_no_trace(host: SystemdHost) -> None:
@@ -115,18 +145,15 @@ def test_a_failed_join_says_why_and_can_be_repeated(hosts: list[SystemdHost]) ->
 def test_an_upgrade_keeps_connections_and_a_purge_leaves_nothing(hosts: list[SystemdHost]) -> None:
     next_deb = next_package("deb")
     a, b = hosts
-    b.start_unit("web", f"{sys.executable} -m http.server --protocol HTTP/1.1 --bind 127.0.0.1 8000")
-    b.write(CONFIG, PROXY_SETTINGS)
+    start_web_service(b)
     join(b, a)
     assert b.run(f"cat {CONFIG}").startswith(PROXY_SETTINGS)
 
-    b.start_unit("client", KEPT_ALIVE_CLIENT, "StandardOutput=null\nStandardError=append:/srv/statuses")
-    b.repeat_until("cat /srv/statuses", "200 0")
-    assert "has not confirmed its reload" not in b.run(f"apt-get install -y {next_deb}")
+    start_client(b)
+    assert RELOAD_WARNING not in b.run(f"apt-get install -y {next_deb}")
     assert json.loads(b.run("raftchaos status -o json"))["version"] == NEXT_VERSION
-    assert "200 0" in b.run("timeout 60 tail -n 0 -f /srv/statuses | head -n 1")
-    first_request, *later_requests = b.run("systemctl stop client; cat /srv/statuses").splitlines()
-    assert (first_request, set(later_requests)) == ("200 1", {"200 0"})
+    assert_client_was_undisturbed(b)
+    b.run("systemctl stop client")
 
     rules_before = b.run("nft list ruleset")
     a.run("raftchaos fault inject partition --node b --duration 20m --set hosts=10.78.0.99")
@@ -203,3 +230,70 @@ def test_the_undo_journal_of_a_fault_that_may_be_active_is_never_deleted(hosts: 
     a.run(f"test -s {JOURNAL}", INSTALL)
     a.run(PURGE)
     assert_no_trace(a)
+
+
+def test_the_package_of_0_4_0_is_upgraded_in_place(tmp_path: Path, package: Path) -> None:
+    with hosts_with_package(tmp_path, "a", released_deb(COMMIT_OF_0_4_0)) as (a,):
+        a.run(INSTALL)
+        install_flag_file_fault(a)
+        start_web_service(a)
+        a.run("raftchaos cluster create")
+        a.run(f"raftchaos fault inject flag_file --duration 1s --wait --set path={FLAG}")
+        (old_task,) = json.loads(a.run("raftchaos task list -o json"))["tasks"]
+        old_status = peer_status(a)
+        assert old_status["version"] == "0.4.0"
+        start_client(a)
+        rules_before = a.run("nft list ruleset")
+        a.run(f"raftchaos fault inject flag_file --duration 20m --set path={FLAG}")
+        a.run("raftchaos fault inject partition --duration 20m --set hosts=10.78.0.99")
+        a.repeat_until(f"cat {FLAG} && nft list ruleset", "10.78.0.99")
+
+        assert RELOAD_WARNING not in a.run(f"apt-get install -y {package}")
+        status = peer_status(a)
+        assert (status["version"], status["cluster"]) == (VERSION, old_status["cluster"])
+        assert_client_was_undisturbed(a)
+        assert a.run("nft list ruleset") == rules_before
+        a.run(f"test ! -e {FLAG}", "dpkg --verify raftchaos | diff /dev/null -")
+        assert service_state(a) == ["enabled", "active"]
+        assert old_task["id"] in a.run("raftchaos task list -o json")
+        assert f"file:{FLAG}" in a.run(f"raftchaos report {old_task['id']}")
+
+        a.run(f"raftchaos fault inject flag_file --duration 20m --set path={FLAG}")
+        a.repeat_until(f"cat {FLAG}", ".")
+        # The client's connection is still in the previous proxy process, whose Python libraries are gone.
+        a.run("raftchaos fault inject http_error --duration 20m --set proxy=web --set statusCode=503")
+        a.repeat_until("tail -n 1 /srv/statuses", "503 0")
+        assert "Traceback" not in a.run("journalctl -u raftchaos; cat /var/lib/raftchaos/*.log || true")
+
+        a.run("systemctl stop client", PURGE, f"test ! -e {FLAG}")
+        assert_no_trace(a)
+
+
+def test_the_rpm_is_installed_upgraded_and_removed(tmp_path: Path) -> None:
+    next_rpm = next_package("rpm")
+    with hosts_with_package(tmp_path, "a", built_package("rpm")) as (a,):
+        a.run(f"{RPM_INSTALL} raftchaos-*.rpm")
+        assert service_state(a) == ["disabled", "inactive"]
+        install_flag_file_fault(a)
+        start_web_service(a)
+        a.run("raftchaos cluster create")
+        cluster = peer_status(a)["cluster"]
+        start_client(a)
+
+        assert RELOAD_WARNING not in a.run(f"{RPM_INSTALL} {next_rpm}")
+        status = peer_status(a)
+        assert (status["version"], status["cluster"]) == (NEXT_VERSION, cluster)
+        assert service_state(a) == ["enabled", "active"]
+        assert_client_was_undisturbed(a)
+        a.run("systemctl stop client", "rpm --verify --nodeps raftchaos")
+
+        a.run(f"raftchaos fault inject flag_file --duration 20m --set path={FLAG}")
+        a.repeat_until(f"cat {FLAG}", ".")
+        a.run("mount -o remount,ro /srv")
+        assert "could not be reverted" in a.run(RPM_REMOVE, exit_code=1)
+        a.run("rpm --verify --nodeps raftchaos", f"test -s {JOURNAL}", "mount -o remount,rw /srv")
+
+        assert "a was the only node" in a.run(RPM_REMOVE)
+        a.run(f"test ! -e {FLAG}", "test ! -e /usr/lib/raftchaos", f"test -s {CONFIG}")
+        a.run("test -e /var/lib/raftchaos/identity/peer.pem", RPM_PURGE)
+        assert_no_trace(a)
