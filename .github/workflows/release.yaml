@@ -1,4 +1,4 @@
-# Builds and tests the wheel, the source archive and the image for a tag, and attaches them to a draft release.
+# Builds and tests the wheel, the source archive, the packages and the image for a tag, and attaches them to a draft release.
 name: release
 on:
   push:

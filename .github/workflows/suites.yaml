@@ -49,6 +49,9 @@ jobs:
       RAFTCHAOS_TEST_IMPORT_IMAGE: kind load image-archive
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       - uses: astral-sh/setup-uv@v10.0.1
       - uses: mamba-org/setup-micromamba@v3
       - uses: helm/kind-action@v1
@@ -69,9 +72,12 @@ jobs:
       RAFTCHAOS_REQUIRE_ALL: "1"
     steps:
       - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       - uses: astral-sh/setup-uv@v10.0.1
       - run: sudo apt-get update -q && sudo apt-get install -qy nftables postgresql libpostgresql-jdbc-java libhikaricp-java
-      - run: docker pull python:3.13-slim && docker pull redis:7
+      - run: docker pull python:3.15-slim && docker pull redis:7
       # Some tests run raftchaos as another user.
       - run: chmod o+x ~ && make .venv/.ready
       - run: sudo --preserve-env env "PATH=$PATH" .venv/bin/pytest -v --timeout 600 tests/compose

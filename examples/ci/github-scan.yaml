@@ -11,7 +11,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
-        with: {python-version: "3.12"}
+        with: {python-version: "3.15"}
       - run: pip install git+https://HOST/raftchaos.git     # name the repository of raftchaos
       - name: Start the dependencies of the service
         run: |

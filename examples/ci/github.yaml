@@ -10,7 +10,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
-        with: {python-version: "3.12"}
+        with: {python-version: "3.15"}
       - run: pip install git+https://HOST/raftchaos.git     # name the repository of raftchaos
       - name: Start the service, and a peer with a proxy in front of it
         run: |

@@ -1,6 +1,6 @@
 # Include this file from .gitlab-ci.yml. The job fails if the service does not survive the fault.
 chaos:
-  image: python:3.12
+  image: python:3.15
   timeout: 10 minutes
   script:
     - pip install git+https://HOST/raftchaos.git     # name the repository of raftchaos

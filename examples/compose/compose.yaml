@@ -1,7 +1,7 @@
 # An ordinary project, which knows nothing of raftchaos. docs/guides/docker-compose.md scans it.
 services:
   shop:
-    image: python:3.13-slim
+    image: python:3.15-slim
     command: [python3, /shop.py]
     init: true
     environment:

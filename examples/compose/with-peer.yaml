@@ -1,7 +1,7 @@
 # A shop, its Redis, and a peer between them: docs/guides/docker-compose.md says what to do with it.
 services:
   shop:
-    image: python:3.13-slim
+    image: python:3.15-slim
     command: [python3, /shop.py]
     environment:
       REDIS: chaos:16379                # the proxy, instead of redis:6379

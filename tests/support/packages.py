@@ -49,7 +49,7 @@ def next_package(package_format: PackageFormat) -> Path:
 
 
 def released_deb(commit: str) -> Path:
-    """Return the .deb of release 0.4.0, built from its commit by its own script, for this machine's Python."""
+    """Return the .deb of release 0.4.0, built from its commit by its own script, for Debian's own Python."""
     require_programs("dpkg-deb", "dpkg-shlibdeps")
 
     def build(target: Path) -> None:

@@ -3,13 +3,17 @@ description: Installs what the system tests and the release need in a container 
 runs:
   using: composite
   steps:
-    # Some clients that the tests install need a newer Node.js than Debian 12 has.
     - uses: actions/setup-node@v7
       with:
-        node-version: 20
+        node-version: 26
     - run: bash .ci/install-packages && apt-get install -qy ca-certificates bzip2
       shell: bash
     - uses: mamba-org/setup-micromamba@v3
+    # Debian 12 has Python 3.11, and the builds of setup-python are for Ubuntu. The tests also run this Python as other users.
+    - run: |
+        micromamba create --yes --prefix /opt/python --channel conda-forge "python=$(cat .python-version)" pip
+        ln -s /opt/python/bin/python3 /usr/local/bin/
+      shell: bash
     # The checkout belongs to the runner's user, but the container runs as root.
     - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       shell: bash

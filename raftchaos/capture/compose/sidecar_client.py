@@ -26,7 +26,7 @@ from raftchaos.common.network import nat
 from raftchaos.common.system import portability
 
 IMAGE_VARIABLE: Final = "RAFTCHAOS_SIDECAR_IMAGE"
-_DEFAULT_IMAGE: Final = "python:3.13-slim"
+_DEFAULT_IMAGE: Final = "python:3.15-slim"
 _START_SECONDS: Final = 60.0
 _RENEWAL_SECONDS: Final = sidecar.LEASE_SECONDS / 10
 _LAST_WORDS_SECONDS: Final = 1.0

@@ -17,7 +17,7 @@ from tests.applications.installation import cache_folder
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.requirements import find_program
 
-PYTHON_IMAGE = "python:3.13-slim"
+PYTHON_IMAGE = "python:3.15-slim"
 REDIS_IMAGE = "redis:7"
 
 
@@ -64,7 +64,7 @@ def with_host_programs(*writable_folders: Path, **settings: Any) -> dict[str, An
 
 
 def main() -> None:
-    python = Path("/usr/bin/python3")
+    python = Path("/usr/bin/python3")  # On Debian 12 this is 3.11, the oldest that the sidecar accepts.
     library = Path("/usr/lib", python.resolve().name)
     modules = [
         file for file in library.rglob("*") if file.suffix in (".py", ".pyc", ".so") and "test" not in file.parts

@@ -41,7 +41,8 @@ def home() -> Iterator[Path]:
         (wheel,) = Path(folder).glob("*.whl")
         environment = {name: value for name, value in os.environ.items() if re.match(r"(?i)PIP_|\w+_PROXY", name)}
         environment |= {"HOME": folder, "PATH": SYSTEM_PATH}
-        install = [*AS_NOBODY, "pipx", "install", "--pip-args=--no-compile", wheel]
+        python = Path(sys.executable).resolve()  # The system's may be too old.
+        install = [*AS_NOBODY, "pipx", "install", "--python", python, "--pip-args=--no-compile", wheel]
         subprocess.run(install, cwd=folder, env=environment, check=True, timeout=600)
         # Linux would otherwise write the installation later, and delay the `fsync` of the peers.
         subprocess.run(["sync"], check=True, timeout=COMMAND_TIMEOUT_SECONDS)
