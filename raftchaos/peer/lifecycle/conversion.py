@@ -22,6 +22,7 @@ import logging
 import os
 import shlex
 import shutil
+import signal
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -36,6 +37,7 @@ from raftchaos.common.errors import Conflict, HostEnvironmentError, NotFound, Ra
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.identity.keystore import KEYSTORE_DIRECTORY
 from raftchaos.common.identity.private_files import check_directory_writers
+from raftchaos.common.identity.unix_socket import listener_pid
 from raftchaos.common.records import formats
 from raftchaos.common.records.files import IDENTITY_FILE, check_format_versions, needs_conversion, write_record
 from raftchaos.common.system.clock import Clock
@@ -48,11 +50,13 @@ from raftchaos.peer.lifecycle.join import request_join
 from raftchaos.peer.lifecycle.leftover_faults import revert_leftover_faults
 from raftchaos.peer.lifecycle.upgrade import logged_commands
 from raftchaos.peer.security.identity import PeerIdentity
-from raftchaos.proxy.control.inherited import shut_down_inherited
+from raftchaos.proxy.control.process_handle import ProxyProcessHandle
+from raftchaos.proxy.control.socket_paths import draining_socket_paths
 
 ARCHIVE: Final = "before-upgrade"
 """The name of the archive. If an earlier conversion has used that, a number is appended."""
 _STAGING: Final = "converted"
+_PROXY_EXIT_SECONDS: Final = 5.0
 _NODE_FILES: Final = (
     "audit",
     "certificates",
@@ -94,10 +98,9 @@ def convert_at_start(settings: PeerSettings, token_text: str, clock: Clock) -> N
                 _stage_same_cluster(data_dir, archive / _STAGING, identity, journal)
             else:
                 _stage_join(settings, archive / _STAGING, journal, token_text, clock)
+            asyncio.run(_close_proxies(data_dir))
             _commit(data_dir, archive)
         _move_staged_files(data_dir, archive)
-    # The proxies of a killed peer keep relaying for a while, but this release cannot control them.
-    shut_down_inherited(settings.proxy_socket)
     LOGGER.warning("converted the data directory of an earlier release; the replaced files are in %s", archive)
     if (data_dir / SCANS_FILE).exists():
         LOGGER.warning("scans are no longer tasks, so those of the history are now in %s", data_dir / SCANS_FILE)
@@ -150,6 +153,7 @@ def restore_directory(
         restoration = recovery.restore(
             saved, target, name=name or identity.name, address=address, clock=clock, add_files=add_files
         )
+        asyncio.run(_close_proxies(source))
         if is_in_place:
             _commit(source, archive)
             _move_staged_files(source, archive)
@@ -306,6 +310,18 @@ def _interrupted_archive(data_dir: Path) -> Path | None:
         if bootstrap.exists(archive) and (archive / _STAGING / IDENTITY_FILE).exists():
             return archive
     return None
+
+
+async def _close_proxies(data_dir: Path) -> None:
+    """End the proxy processes of a killed peer. They would keep their ports, but this release cannot control them."""
+    socket_path = data_dir / "proxy"
+    for path in (socket_path, *draining_socket_paths(socket_path)):
+        if pid := listener_pid(path):
+            LOGGER.warning("closing the proxies that an earlier release has left running in the process %d", pid)
+            with contextlib.suppress(ProcessLookupError):
+                process = ProxyProcessHandle(pid, None)
+                os.kill(pid, signal.SIGTERM)
+                await process.wait_or_kill(_PROXY_EXIT_SECONDS)
 
 
 def _commit(data_dir: Path, archive: Path) -> None:

@@ -7,6 +7,8 @@ import fcntl
 import itertools
 import json
 import os
+import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -20,6 +22,7 @@ from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.errors import Conflict, DataCorrupt, HostEnvironmentError, NotFound, UnsupportedFormat
 from raftchaos.common.hints import RunCommand
+from raftchaos.common.identity.unix_socket import listener_pid
 from raftchaos.common.records import formats
 from raftchaos.common.records.files import needs_conversion, read_record, write_record
 from raftchaos.common.system.clock import SystemClock
@@ -29,6 +32,7 @@ from raftchaos.peer.lifecycle.conversion import ARCHIVE, convert_at_start, has_t
 from raftchaos.peer.lifecycle.former_scans import SCANS_FILE
 from raftchaos.peer.lifecycle.recovery import Restoration, read_backup, restore
 from tests.support.earlier_directories import DATA, add_voter, append_entry, copy_directory
+from tests.support.processes.cluster_driver import wait_until
 
 FINISHED_TASKS = ["cancelled", "done", "halted", "nobody"]
 
@@ -138,6 +142,17 @@ def test_a_conversion_can_be_interrupted_at_every_rename(
         assert identity.cluster.encode() in (folder / "raft" / "log").read_bytes()
         assert before.items() <= (files_in(folder) | files_in(folder / ARCHIVE)).items()
     assert renames >= 5
+
+
+@pytest.mark.parametrize("convert", [start, lambda folder: restore_to(folder, folder)], ids=["start", "restore"])
+def test_the_proxy_process_of_a_killed_peer_is_ended(directory: Path, convert: Any) -> None:
+    with subprocess.Popen([sys.executable, "-m", "raftchaos.proxy", "--socket", directory / "proxy"]) as process:
+        try:
+            wait_until(lambda: listener_pid(directory / "proxy"), 60, "the proxy process listens")
+            convert(directory)
+            assert process.poll() is not None
+        finally:
+            process.kill()
 
 
 def test_a_second_conversion_after_a_rollback_keeps_the_first_archive(directory: Path, tmp_path: Path) -> None:
