@@ -1,22 +1,20 @@
-"""Estimates when a resource runs out, from the time that it took to use up as much before.
+"""Estimates when a resource runs out, from the trend of its peaks.
 
 This is the only such estimate for disks, memory, connections and other amounts that build up. It fits no model, and
-takes less than a millisecond for two weeks of readings. Its principle is to expect only what has happened repeatedly.
+takes about a millisecond for two weeks of readings. Its principle is to expect only what has happened repeatedly.
 
-1. **Falls that are no routine are taken out of the history.** A sudden fall near the limit was a kill or a rescue, and
-   a single fall may never be repeated. The rise before such a fall and the rise after it are joined, unless the fall
-   undid all of an early rise.
-2. **Only the high-water mark counts**, which is the highest level so far. It stands still during noise, daily cycles
-   and routine clean-ups, and rises if their peaks grow. The *headroom* is its distance to the limit.
-3. **The rise of the mark is divided into bursts**, at each pause that is comparable to the present one. Steady growth
-   has many small bursts, and a nightly import has one a day. A download that has ended is a single burst, and is not
-   continued. The largest burst counts only as much as the second largest.
-4. **The pace comes from the latest bursts that add up to a third of the headroom**. A crossing in minutes is thus
-   estimated from the last minutes, and one in weeks from the last weeks. No rise is continued for more than three
-   times as long as it has lasted. If the latest rise by the whole headroom was faster, the two paces are averaged.
+1. **Only the high-water mark counts**; see the module `peaks`. The *headroom* is its distance to the limit.
+2. **The pace is the mean rise of the mark without its steepest part** (a trimmed mean). Steady growth and nightly
+   imports keep their pace, whereas a single step or a download has none.
+3. **The pace is that of the whole history, unless it has changed.** A *regime* begins where the mark starts to rise
+   faster, or more slowly, than it ever has for that long. So a new leak is judged by its own minutes, and one more
+   burst on a disk that grows in bursts by all of them.
+4. **No rise is continued for more than three times as long as it has lasted.** A regime that is too young for that can
+   lower the pace of those before it, but not raise it.
 5. **The range covers the paces of the latest rises of several sizes**, with a margin that real disks have needed.
 
-After changing a constant, run the parts `disks` and `real_disks` of `benchmarks/analytics.py`.
+After changing a constant, run the parts `disks` and `real_disks` of `benchmarks/analytics.py`. The latter has an option
+that chooses the constants with each source of disks left out in turn.
 """
 
 from __future__ import annotations
@@ -27,25 +25,27 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from raftchaos.analytics.forecasts.peaks import COMPARABLE_RATIO, NEGLIGIBLE_HEADROOM, high_water_marks
 from raftchaos.analytics.series import Floats
 
 MIN_RISE: Final = 1 / 3
 """The share of the headroom by which a resource must have risen before that rise is continued."""
 _MIN_RISE_SECONDS: Final = 180  # A briefer rise may be a program that starts. It must be as large as the headroom.
-_MIN_BURSTS: Final = 3  # These have two pauses between them, so that the rise has resumed repeatedly.
-_COMPARABLE_RATIO: Final = 3.0  # A fall or a pause resembles another one that is at most this many times as large.
-_NEAR_LIMIT: Final = 0.05  # A fall began near the limit if less than this share of what it freed was still free.
-_ALMOST_FULL: Final = 0.03  # So did a smaller fall if less than this share of the limit was still free.
-_TOP_OF_RISE: Final = 0.25  # Only this share of a rise shows its pace, since a restarted program first grows fast.
-_EARLIEST_MARGIN: Final = 1.5
-_LATEST_MARGIN: Final = 2.25
-"""With these two factors, the true time was earlier in about a tenth of the real cases, and later in another tenth."""
+_MIN_STEPS: Final = 3  # With fewer, nothing is left of a rise without its steepest part.
 _RANGE_RISES: Final = (1 / 9, 1 / 3, 1.0)  # The shares of the headroom whose paces the range covers.
+_MAX_LEVELS: Final = 2000  # This bounds the cost, and hardly affects the result.
 
-# The following constants set the precision and the cost, and hardly affect the warnings.
-_LEVELS_PER_HEADROOM: Final = 36
-_MAX_LEVELS: Final = 2000
-_MAX_FALL_SIZES: Final = 4
+
+class Calibration(NamedTuple):
+    """The constants that were chosen on real disks."""
+
+    trimmed_share: float = 1 / 14
+    """The steepest part of a regime, which its pace leaves out, lasts for this share of it."""
+    range_margin: float = 1.75
+    """The range reaches this factor beyond the times that the latest paces give."""
+
+
+CALIBRATION: Final = Calibration()
 
 
 class TimeLeft(NamedTuple):
@@ -65,15 +65,54 @@ class NoEstimate(Enum):
     """It is at its limit, or has repeatedly been there and has come back gradually, as a load does."""
 
 
-class _Fall(NamedTuple):
-    """The positions of a peak and of the trough after it."""
+class _Marks(NamedTuple):
+    """High-water marks, which never fall, at strictly ascending times in seconds."""
 
-    peak: int
-    trough: int
+    times: Floats
+    levels: Floats
+
+    @property
+    def seconds(self) -> float:
+        return float(self.times[-1] - self.times[0])
+
+    @property
+    def rise(self) -> float:
+        return float(self.levels[-1] - self.levels[0])
+
+    @property
+    def pace(self) -> float:
+        return self.rise / self.seconds
+
+    def part(self, first: int, last: int | None = None) -> _Marks:
+        """Return the marks from one position to another, including both."""
+        positions = slice(first, None if last is None else last + 1)
+        return _Marks(self.times[positions], self.levels[positions])
+
+    def paces(self, seconds: float) -> Floats:
+        """Return the rise per second in each window of this length, or in all marks if they are shorter."""
+        seconds = min(seconds, self.seconds)
+        first = min(int(np.searchsorted(self.times, self.times[0] + seconds)), len(self.times) - 1)
+        earlier_levels = np.interp(self.times[first:] - seconds, self.times, self.levels)
+        return np.asarray((self.levels[first:] - earlier_levels) / seconds)
+
+    def trimmed_pace(self, trimmed_share: float) -> float:
+        """Return the rise per second without the steepest part, which is at least the largest step."""
+        steepest_seconds = trimmed_share * self.seconds
+        steepest_rise = float(self.paces(steepest_seconds).max()) * steepest_seconds
+        changes = np.diff(self.levels)
+        step = int(changes.argmax())
+        without_step = (self.rise - changes[step]) / (self.seconds - (self.times[step + 1] - self.times[step]))
+        return max(0.0, min(float(without_step), (self.rise - steepest_rise) / (self.seconds - steepest_seconds)))
 
 
 def estimate_time_left(
-    times: Floats, usages: Floats, limit: float, *, capacity: float | None = None, min_rise: float = MIN_RISE
+    times: Floats,
+    usages: Floats,
+    limit: float,
+    *,
+    capacity: float | None = None,
+    min_rise: float = MIN_RISE,
+    calibration: Calibration = CALIBRATION,
 ) -> TimeLeft | NoEstimate:
     """Return when a resource will run out. For a lower limit, negate the usages and the limit.
 
@@ -83,160 +122,112 @@ def estimate_time_left(
         limit: The usage below which the resource should stay.
         capacity: The usage whose time is wanted, if that is not the limit but a higher one.
         min_rise: The share of the headroom by which the resource must have risen, at most 1.
+        calibration: Other constants, for a benchmark.
     """
-    is_known = np.isfinite(usages)
-    reading_times = times[is_known]
-    if len(reading_times) <= _MIN_BURSTS:
+    readings = usages[np.isfinite(usages)]
+    if len(readings) <= _MIN_STEPS:
         return NoEstimate.NOT_RISING
     capacity = limit if capacity is None else capacity
-    marks = _high_water_marks(usages[is_known], limit, capacity)
-    headroom = capacity - float(marks[-1])
+    levels = high_water_marks(readings, limit, capacity)
+    headroom = capacity - float(levels[-1])
     if headroom <= 0:
         return NoEstimate.REACHES_LIMIT
-    total_rise = float(marks[-1] - marks[0])
-    # In a short history, noise alone sets records. Second differences measure it without the slope.
-    noise = float(np.median(np.abs(np.diff(usages[is_known], 2))))
-    if total_rise < max(min_rise * headroom, _COMPARABLE_RATIO * noise):
+    # Noise alone sets records. Second differences measure it without the slope.
+    noise = COMPARABLE_RATIO * float(np.median(np.abs(np.diff(readings, 2))))
+    if levels[-1] - levels[0] < max(min_rise * headroom, noise):
         return NoEstimate.NOT_RISING
 
-    # Without this interpolation, the growth during a gap would be one burst.
-    times = times[(times >= reading_times[0]) & (times <= reading_times[-1])]
-    marks = np.interp(times, reading_times, marks)
-    level_spacing = max(headroom / _LEVELS_PER_HEADROOM, total_rise / _MAX_LEVELS)
-    ages = _ages_of_levels(times, marks, level_spacing)
-    expected = _expected_seconds(ages, headroom / level_spacing, min_rise)
-    if expected is None:
+    marks = _while_running(times, usages, levels, capacity)
+    if len(marks.times) <= _MIN_STEPS:
         return NoEstimate.NOT_RISING
+    pace = math.inf
+    for regime in reversed(_regimes(marks, max(noise, NEGLIGIBLE_HEADROOM * headroom))):
+        pace = min(pace, regime.trimmed_pace(calibration.trimmed_share))
+        needed_share = min_rise if regime.seconds >= _MIN_RISE_SECONDS else 1.0
+        if pace * regime.seconds >= needed_share * headroom > 0:
+            return _with_range(headroom / pace, regime, headroom, calibration.range_margin)
+    return NoEstimate.NOT_RISING
+
+
+def _while_running(times: Floats, usages: Floats, levels: Floats, capacity: float) -> _Marks:
+    """Return the marks at all times from the first reading to the last, with the rise during a gap spread over it.
+
+    Nothing grows on a host that is off, or in a resource that is full. So such times are shortened to what their rise
+    takes at the usual pace.
+    """
+    is_known = np.isfinite(usages)
+    positions = np.flatnonzero(is_known)
+    covered = slice(positions[0], positions[-1] + 1)
+    filled = np.interp(times[covered], times[is_known], levels)
+    steps = np.diff(times[covered])
+    rises = np.diff(filled)
+    is_seen = is_known[covered][1:] & is_known[covered][:-1]
+    if seen_rise := rises[is_seen].sum():
+        is_running = is_seen & (usages[covered][1:] < capacity)
+        steps = np.where(is_running, steps, np.minimum(steps, rises / seen_rise * steps[is_seen].sum()))
+    elapsed, kept = np.unique(np.append(0.0, np.cumsum(steps)), return_index=True)
+    return _Marks(elapsed, filled[kept])
+
+
+def _regimes(marks: _Marks, tolerance: float) -> list[_Marks]:
+    """Return the marks from their start, and from each later change of pace, to the present.
+
+    The candidates are found by binary segmentation: each is the point that is furthest from the straight line between
+    the previous one and the present. A change must amount to more than `tolerance`.
+    """
+    starts = [0]
+    candidate = 0
+    while len(marks.times) - candidate > _MIN_STEPS + 1:
+        rest = marks.part(candidate)
+        line = rest.levels[0] + rest.pace * (rest.times - rest.times[0])
+        distances = np.abs(rest.levels - line)[:-_MIN_STEPS]
+        if distances.max() <= tolerance / COMPARABLE_RATIO:
+            break
+        candidate += max(1, int(distances.argmax()))
+        latest = marks.part(candidate)
+        if _has_sped_up(marks.part(starts[-1], candidate), latest, tolerance):
+            starts.append(candidate)
+        # A rise that has ended was only a burst, unless the earlier regime never had such a lull either.
+        while starts[-1] < candidate and _has_slowed(marks.part(starts[-1], candidate), latest, tolerance):
+            if len(starts) > 1 and not _has_slowed(marks.part(starts[-2], candidate), latest, tolerance):
+                starts.pop()
+            else:
+                starts.append(candidate)
+    return [marks.part(start) for start in starts]
+
+
+def _has_sped_up(earlier: _Marks, latest: _Marks, tolerance: float) -> bool:
+    """Return whether the latest marks rise steadily, and exceed the usual pace far more than any earlier ones did."""
+    excess = latest.trimmed_pace(1 / COMPARABLE_RATIO) - earlier.pace
+    largest_earlier_excess = float(earlier.paces(latest.seconds).max()) - earlier.pace
+    return excess > max(tolerance / latest.seconds, COMPARABLE_RATIO * largest_earlier_excess)
+
+
+def _has_slowed(earlier: _Marks, latest: _Marks, tolerance: float) -> bool:
+    """Return whether the latest marks fall short of the usual pace far more, or far longer, than earlier ones did."""
+    shortfall = earlier.pace - latest.pace
+    if shortfall * latest.seconds <= tolerance:
+        return False
+    if COMPARABLE_RATIO * latest.pace < earlier.paces(latest.seconds / COMPARABLE_RATIO).min():
+        return True
+    # Earlier marks show how the pace varies only if they are long enough for several such periods.
+    largest_earlier_shortfall = earlier.pace - float(earlier.paces(latest.seconds).min())
+    return earlier.seconds > 2 * latest.seconds and shortfall > COMPARABLE_RATIO * largest_earlier_shortfall
+
+
+def _with_range(seconds: float, regime: _Marks, headroom: float, margin: float) -> TimeLeft:
+    """Return the time left with its range, given the `seconds` that the headroom lasts at the regime's pace."""
+    spacing = max(NEGLIGIBLE_HEADROOM * headroom, regime.rise / _MAX_LEVELS)
+    levels = regime.levels[-1] - spacing * np.arange(max(1, int(regime.rise / spacing)) + 1)
+    positions = np.clip(np.searchsorted(regime.levels, levels, side="right") - 1, 0, None)
+    # How long ago the mark was last lower than now by 0, 1, 2, … times the spacing.
+    ages = regime.times[-1] - regime.times[positions]
+    waits = np.diff(ages)
+    # However little is left, it lasts until the present pause is as long as the previous one of its kind.
+    earlier_pauses = waits[1:][waits[1:] >= waits[0] / COMPARABLE_RATIO]
+    expected = max(seconds, float(earlier_pauses[0] - waits[0])) if len(earlier_pauses) else seconds
     estimates = [expected]
     for share in _RANGE_RISES:
-        level_count = min(round(share * _LEVELS_PER_HEADROOM), len(ages) - 1)
-        estimates.append(float(ages[level_count]) * headroom / (level_count * level_spacing))
-    return TimeLeft(min(estimates) / _EARLIEST_MARGIN, expected, max(estimates) * _LATEST_MARGIN)
-
-
-def _high_water_marks(readings: Floats, limit: float, capacity: float) -> Floats:
-    """Return the highest level until each reading, after the falls that are no routine have been taken out.
-
-    The largest falls are judged first. Once they are a routine, the smaller ones no longer matter.
-    """
-    negligible = max(0.0, capacity - float(readings[-1])) / _LEVELS_PER_HEADROOM
-    levels = _without_spikes(readings)
-    for _ in range(_MAX_FALL_SIZES):
-        marks = np.maximum.accumulate(levels)
-        largest = float((marks - levels).max())
-        if largest <= negligible:
-            break
-        falls = _find_falls(levels, largest / _COMPARABLE_RATIO)
-        rescues = _rescues(falls, readings, limit)
-        if len(falls) > 1 and not rescues:
-            # The first cycles of an old routine set records too, but those only show how high its peaks can be.
-            is_old_routine = falls[0].peak < len(levels) / 2
-            return np.maximum(marks, levels.min() + largest) if is_old_routine else marks
-        if not rescues and _is_early_reset(falls[0], levels, limit, negligible):
-            return marks
-        levels = _without_falls(levels, rescues or falls)
-    return np.maximum.accumulate(levels)
-
-
-def _is_early_reset(fall: _Fall, levels: Floats, limit: float, tolerance: float) -> bool:
-    """Return whether a fall undid the whole rise before that was halfway to the limit, as a log's first rotation does.
-
-    Nothing has built up then. If the fall is not repeated, half of the time is left when the mark rises again.
-    """
-    peak = levels[fall.peak]
-    trough = levels[fall.trough]
-    lowest_before = levels[: fall.peak + 1].min()
-    is_undone = trough - lowest_before <= max(tolerance, (peak - lowest_before) / _COMPARABLE_RATIO)
-    return bool(is_undone and limit - peak > peak - trough)
-
-
-def _without_spikes(readings: Floats) -> Floats:
-    """Return the median of each reading and its two neighbors. The first and the last reading stay as they are."""
-    levels = readings.copy()
-    before = readings[:-2]
-    after = readings[2:]
-    levels[1:-1] = np.clip(readings[1:-1], np.minimum(before, after), np.maximum(before, after))
-    return levels
-
-
-def _find_falls(levels: Floats, min_size: float) -> list[_Fall]:
-    """Return the falls by at least `min_size`. Each ends where a rise of that size begins (the zigzag filter)."""
-    values = levels.tolist()
-    falls = []
-    peak = 0
-    trough = None
-    for position, value in enumerate(values):
-        if trough is None:
-            if value >= values[peak]:
-                peak = position
-            elif values[peak] - value >= min_size:
-                trough = position
-        elif value < values[trough]:
-            trough = position
-        elif value - values[trough] >= min_size:
-            falls.append(_Fall(peak, trough))
-            peak = position
-            trough = None
-    return falls if trough is None else [*falls, _Fall(peak, trough)]
-
-
-def _rescues(falls: list[_Fall], readings: Floats, limit: float) -> list[_Fall]:
-    """Return the falls that began near the limit or beyond it, and were far steeper than the rises before them."""
-    near_limit = []
-    top = math.inf
-    for fall in falls:
-        peak = readings[fall.peak : fall.trough].max()
-        size = peak - readings[fall.trough]
-        if limit - peak < max(_NEAR_LIMIT * size, _ALMOST_FULL * abs(limit)):
-            near_limit.append(fall)
-            top = min(top, peak - _TOP_OF_RISE * size)
-    changes = np.diff(readings)
-    # A load that jumps to the limit has such a jump for each fall. A leak has one only where readings are missing.
-    steepest_rises = np.sort(changes[readings[1:] > top])[-len(near_limit) :]
-    sudden_change = -_COMPARABLE_RATIO * steepest_rises.min(initial=math.inf)
-    return [fall for fall in near_limit if changes[fall.peak : fall.trough].min() < sudden_change]
-
-
-def _without_falls(levels: Floats, falls: list[_Fall]) -> Floats:
-    """Return levels that stand still during the falls, and end with the same value."""
-    changes = np.diff(levels, prepend=levels[0])
-    for fall in falls:
-        changes[fall.peak + 1 : fall.trough + 1] = 0
-    rises = np.cumsum(changes)
-    return np.asarray(levels[-1] + (rises - rises[-1]))
-
-
-def _ages_of_levels(times: Floats, marks: Floats, spacing: float) -> Floats:
-    """Return how many seconds ago the mark was last lower than now by 0, 1, 2, … times `spacing`."""
-    levels = marks[-1] - spacing * np.arange(int((marks[-1] - marks[0]) / spacing) + 1)
-    positions = np.maximum(0, np.searchsorted(marks, levels, side="right") - 1)
-    return np.asarray(times[-1] - times[positions])
-
-
-def _expected_seconds(ages: Floats, headroom: float, min_rise: float) -> float | None:
-    """Return the time for a rise by `headroom` levels, or None if the bursts in `ages` do not add up to enough."""
-    waits = np.diff(ages)
-    # Going back in time, each burst follows a pause. The first pause is the present one.
-    pauses = np.flatnonzero(waits >= waits[0] / _COMPARABLE_RATIO)
-    burst_ends = np.append(pauses[1:], len(waits))
-    sizes = burst_ends - pauses
-    largest = np.maximum.accumulate(sizes)
-    second_largest = np.maximum.accumulate(np.minimum(sizes, np.append(0, largest[:-1])))
-    rises = (burst_ends - largest + second_largest)[_MIN_BURSTS - 1 :]
-    durations = ages[burst_ends][_MIN_BURSTS - 1 :]
-
-    def levels_needed(share: float) -> int:
-        return math.floor(round(share * headroom, 6))
-
-    is_large = rises >= levels_needed(1.0)
-    is_lasting = (rises >= levels_needed(min_rise)) & (durations >= _MIN_RISE_SECONDS)
-    paces = rises / durations
-    if not (is_large | is_lasting).any():
-        return None
-    pace = float(paces[is_large | is_lasting][0])
-    if is_large.any():
-        # A rise that has sped up keeps its new pace, but one that has slowed down may recover, as after a weekend.
-        pace = max(pace, (pace + float(paces[is_large][0])) / 2)
-    # However little is left, it lasts until the next burst.
-    until_next_burst = float(waits[pauses[1]] - waits[0])
-    return max(headroom / pace, until_next_burst)
+        count = min(round(share / NEGLIGIBLE_HEADROOM), len(ages) - 1)
+        estimates.append(float(ages[count]) * headroom / (count * spacing))
+    return TimeLeft(min(estimates) / margin, expected, max(estimates) * margin)

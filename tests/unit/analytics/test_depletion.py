@@ -91,11 +91,11 @@ def test_the_second_cycle_of_a_small_log_is_no_leak_until_it_outgrows_the_first(
     assert isinstance(estimate(np.append(first_cycle, np.linspace(0, 45, 66))), TimeLeft)
 
 
-def test_a_small_fall_from_almost_full_is_a_kill() -> None:
+def test_a_large_fall_from_almost_full_is_a_kill() -> None:
     assert isinstance(estimate(80 + 18 * ((24 * DAYS / 9 + 0.5) % 1) + NOISE), TimeLeft)
 
 
-def test_a_small_jump_from_near_a_lower_limit_is_a_rescue() -> None:
+def test_a_large_jump_from_near_a_lower_limit_is_a_rescue() -> None:
     free_space = 120 - 18 * ((24 * DAYS / 9 + 0.5) % 1) + NOISE
     assert isinstance(estimate_time_left(DAY * DAYS, -free_space, -100), TimeLeft)
 
@@ -125,6 +125,75 @@ def test_little_headroom_lasts_until_the_next_nightly_import() -> None:
     time_left = estimate(99.5 + 5 * np.floor(DAYS + 0.25))
     assert isinstance(time_left, TimeLeft)
     assert time_left.expected == pytest.approx(0.75 * DAY, rel=0.2)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_small_regular_falls_never_warn_of_a_limit_that_is_a_month_away(seed: int) -> None:
+    random = np.random.default_rng(seed)
+    for _ in range(100):
+        room_after_a_month = 10 ** random.uniform(-1.5, 1.9)
+        growth = random.choice([0, 10 ** random.uniform(-3, -0.3)])
+        fall = 10 ** random.uniform(-1.5, 1)
+        period = random.choice([1, 7, 10 ** random.uniform(-1.5, 0.8)])
+        noise = random.choice([0, room_after_a_month / 10])
+        teeth = fall * ((DAYS / period + random.random()) % 1 - 1)
+        usages = 100 - room_after_a_month + growth * (DAYS - 30) + teeth + random.normal(0, min(noise, 0.1), len(DAYS))
+        time_left = estimate(usages)
+        case = f"{room_after_a_month=} {growth=} {fall=} {period=} {noise=}"
+        assert isinstance(time_left, NoEstimate) or time_left.expected > 10 * DAY, case
+
+
+def test_a_nearly_full_disk_that_rotates_its_logs_runs_out_with_the_trend_of_its_peaks() -> None:
+    time_left = estimate(97.2 + 0.8 * DAYS + 0.5 * ((DAYS + 0.5) % 1))
+    assert isinstance(time_left, TimeLeft)
+    assert time_left.expected == pytest.approx(3 * DAY, rel=0.2)
+
+
+def test_a_small_fall_from_the_limit_itself_is_no_routine() -> None:
+    assert isinstance(estimate(np.minimum(100, 96 + 5 * ((DAYS / 2 + 0.3) % 1))), TimeLeft)
+
+
+@pytest.mark.parametrize("growth", [0, 1])
+@pytest.mark.parametrize("offset_minutes", range(5))
+def test_a_nightly_peak_warns_only_if_it_grows(growth: int, offset_minutes: int) -> None:
+    nights, minutes = np.divmod(np.round(1440 * DAYS) + 600 + offset_minutes, 1440)
+    job = np.where(minutes < 60, (32.5 + growth * nights) * minutes / 60, 0)
+    time_left = estimate(63.5 + job + NOISE)
+    assert (isinstance(time_left, TimeLeft) and time_left.expected < 7 * DAY) is bool(growth)
+
+
+@pytest.mark.parametrize("step", [10, 60, 300])
+@pytest.mark.parametrize("min_rise", [1 / 5, 1 / 3])
+def test_a_rise_that_has_receded_gradually_is_not_continued(step: int, min_rise: float) -> None:
+    means = [6, 15, 18, 21, 24, 29, 28, 27, 24, 25, 25, 25, 21, 18]
+    times = np.arange(0.0, 300 * len(means) - 299, step)
+    usages = np.interp(times, 300 * np.arange(len(means)), means)
+    for end in range(2700, 3901, 300):
+        is_past = times <= end
+        assert estimate_time_left(times[is_past], usages[is_past], 95, capacity=100, min_rise=min_rise) is (
+            NoEstimate.NOT_RISING
+        )
+
+
+def test_one_more_burst_keeps_the_pace_of_the_earlier_ones() -> None:
+    nights, hours = np.divmod(24 * DAYS + 0.9, 24)
+    time_left = estimate(80 + 5 * (nights + np.minimum(hours, 1)) + NOISE)
+    assert isinstance(time_left, TimeLeft)
+    assert time_left.expected == pytest.approx(3 * DAY, rel=0.2)
+
+
+@pytest.mark.parametrize("earlier_pace", [0, 2.5, 10, 50])
+def test_a_steady_pace_that_has_changed_replaces_the_earlier_one(earlier_pace: float) -> None:
+    time_left = estimate(GROWING + (earlier_pace - 5) * np.minimum(DAYS + 2, 0))
+    assert isinstance(time_left, TimeLeft)
+    assert time_left.expected == pytest.approx(3 * DAY, rel=0.1)
+
+
+def test_the_time_in_which_a_host_was_off_does_not_count() -> None:
+    usages = np.where(during(-8, -0.01), np.nan, GROWING + 5 * 7.99 * (DAYS < -8))
+    time_left = estimate(usages)
+    assert isinstance(time_left, TimeLeft)
+    assert time_left.expected == pytest.approx(3 * DAY, rel=0.1)
 
 
 @given(
