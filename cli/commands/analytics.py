@@ -36,6 +36,7 @@ from raftchaos.cli.views.objective_insights import analysis_parts, overview_line
 from raftchaos.cli.views.output import checked_stdout, escape, format_utc, show, table, to_builtins
 from raftchaos.cli.views.series import (
     anomaly_table,
+    crossing_of,
     decomposition_csv,
     decomposition_parts,
     forecast_parts,
@@ -354,6 +355,8 @@ def forecast(
 ) -> None:
     """Forecast a series, with 80 % and 95 % prediction intervals. The series is given as for `decompose`.
 
+    A peer's series that has an insight gets the forecast behind that insight and its alert.
+
     \b
     Example:
       raftchaos analytics forecast latency_p95 --horizon 60
@@ -383,9 +386,14 @@ def forecast(
         limits.append(Limit(value=above, side="lower", source="objective"))
 
     def crossings(prediction: Forecast) -> dict[str, object]:
-        return {"crossings": [prediction.crossing(limit) for limit in limits]}
+        documents = []
+        for limit in limits:
+            crossing = crossing_of(prediction, limit)
+            times = {name: crossing and getattr(crossing, name) for name in ("earliest", "expected", "latest")}
+            documents.append({"limit": limit.value, **times})
+        return {"crossings": documents}
 
-    outcome = analyze_each(sources, peers, ask_peer, lambda series: series.forecast(horizon))
+    outcome = analyze_each(sources, peers, ask_peer, lambda series: series.forecast(horizon, limits))
     outcome.show_each(output, "forecast", lambda result: forecast_parts(result.value, limits), crossings)
 
 

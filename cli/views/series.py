@@ -6,7 +6,8 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from raftchaos.analytics.results.views import Decomposition, Forecast, Limit, SeriesAnomaly, Trend
+from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
+from raftchaos.analytics.results.views import Crossing, Decomposition, Forecast, Limit, SeriesAnomaly, Trend
 from raftchaos.cli.timeparse import format_span
 from raftchaos.cli.views.output import escape, format_utc, table
 
@@ -62,7 +63,7 @@ def _anomaly_type(anomaly: SeriesAnomaly) -> str:
 
 
 def forecast_parts(prediction: Forecast, limits: Sequence[Limit]) -> list[RenderableType]:
-    """Return a table of a forecast, when it crosses each of the limits, and its notes."""
+    """Return a table of a forecast, its insight, when it crosses each of the limits, and its notes."""
     rows = table("time", "expected", "80 %", "95 %", "naive", right=("expected", "naive"))
     number = series_format(value for point in prediction.points for value in (point.low95, point.high95))
     stride = math.ceil(len(prediction.points) / _MAX_FORECAST_ROWS)
@@ -75,21 +76,35 @@ def forecast_parts(prediction: Forecast, limits: Sequence[Limit]) -> list[Render
     notes.append("The naive forecast, for comparison, repeats the last season or the last value.")
     if stride > 1:
         notes.append(f"These are {rows.row_count} of {len(prediction.points):,} steps. Use -o json for all.")
-    return [rows, *(crossing_line(prediction, limit) for limit in limits), *notes, *unit_note(prediction.unit)]
+    summary = [] if prediction.insight is None else [escape(prediction.insight.summary)]
+    crossings = [crossing_line(prediction, limit) for limit in limits]
+    return [rows, *summary, *crossings, *notes, *unit_note(prediction.unit)]
+
+
+def crossing_of(prediction: Forecast, limit: Limit) -> Crossing | None:
+    """Return when a forecast reaches a limit. Its insight knows that time even beyond the horizon."""
+    from raftchaos.analytics.forecasts.path import ForecastPath
+
+    insight = prediction.insight
+    if insight is not None and insight.limit is not None and insight.crossing is not None:
+        level = FULL_PERCENT if insight.crossing.is_exhaustion else insight.limit.value
+        if (level, insight.limit.side) == (limit.value, limit.side):
+            return insight.crossing
+    return ForecastPath.of(prediction.points).crossing(limit)
 
 
 def crossing_line(prediction: Forecast, limit: Limit) -> str:
     """Return a sentence that says when a forecast crosses a limit."""
-    crossing = prediction.crossing(limit)
+    crossing = crossing_of(prediction, limit)
     beyond = f"{'above' if limit.side == 'upper' else 'below'} {limit.value:g}"
     end = format_utc(prediction.points[-1].at)
-    if crossing.earliest is None:
-        return f"The 95 % interval does not go {beyond} by {end}."
+    if crossing is None:
+        return f"The 80 % interval does not go {beyond} by {end}."
     if crossing.expected is None:
         return f"It is not expected to be {beyond} by {end}, but may be from {format_utc(crossing.earliest)}."
     until = "beyond the horizon" if crossing.latest is None else format_utc(crossing.latest)
     interval = f"{format_utc(crossing.earliest)} to {until}"
-    return f"It is expected to be {beyond} at {format_utc(crossing.expected)} (95 %: {interval})."
+    return f"It is expected to be {beyond} at {format_utc(crossing.expected)} (80 %: {interval})."
 
 
 def trend_parts(estimate: Trend, unit: str) -> list[RenderableType]:

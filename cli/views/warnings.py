@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 
 _MAX_SEPARATE_WARNINGS: Final = 6
 """If there are more warnings than this, those with the same metric and urgency are shown as one."""
-_LEAK_CAVEAT: Final = "a leak shows once it has come a quarter of the way to its limit"
-"""The reason why an empty list is no all-clear: a disk may be filling steadily, and not be listed yet."""
 _STYLES: Final = {InsightStatus.BREACHED: "red", InsightStatus.APPROACHING: "yellow"}
 _CAUSE_TEXTS: Final = {
     UncheckedCause.FAILED: "declared failed",
@@ -67,36 +65,17 @@ def _styled(text: str, status: InsightStatus) -> str:
 
 def next_limit_lines(status: ClusterStatus) -> list[str]:
     """Return the markup of a line for each resource that will run out next, and of one for those that are left out."""
+    from raftchaos.cluster.next_limits import next_limits_note
+
     next_limits = status.next_limits[:LISTED_NEXT_LIMITS]
     lines = []
     for next_limit in next_limits:
         insight = next_limit.insight
         text = insight.outlook if insight.objective else f"{next_limit.node}: {insight.outlook}"
         lines.append(_styled(text, insight.status))
-    parts = []
-    listed = {(next_limit.node, next_limit.insight.metric) for next_limit in next_limits}
-    breaches = {
-        (warning.node, warning.metric) for warning in status.warnings if warning.status is InsightStatus.BREACHED
-    }
-    if status.nodes_without_forecasts:
-        parts.append(f"no forecast yet at {format_names(status.nodes_without_forecasts)}")
-    if status.unchecked_nodes:
-        parts.append(f"unknown at {format_names([unchecked.node for unchecked in status.unchecked_nodes])}")
-    named_nodes = {*status.nodes_without_forecasts, *(unchecked.node for unchecked in status.unchecked_nodes)}
-    unknown = []
-    for node, metrics in status.unknown_resources.items():
-        if node not in named_nodes:
-            unknown += [f"{metric} at {node}" for metric in metrics]
-    unknown += [summary.name for summary in status.objectives if summary.is_unknown]
-    if unknown:
-        parts.append(f"unknown for {format_names(unknown)}")
-    if breaches - listed:
-        if not lines and not parts:
-            parts.append(f"nothing else so far ({_LEAK_CAVEAT})")
-        parts.insert(0, "the warnings below say what is beyond its limit already")
-    if parts:
-        lines.append(escape("; ".join(parts)))
-    return lines or [f"nothing so far ({_LEAK_CAVEAT})"]
+    # The status may have been narrowed to one node, so the peer's own note does not apply.
+    note = next_limits_note(status)
+    return lines if note is None else [*lines, escape(note)]
 
 
 def report_ages_text(ages: Mapping[str, float]) -> str:

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from raftchaos.analytics.forecasts import wording
 from raftchaos.analytics.forecasts.decomposition import decompose, requested_periods
 from raftchaos.analytics.forecasts.model import fit_model
-from raftchaos.analytics.forecasts.results import predict_metric, steps_ahead, to_decomposition
+from raftchaos.analytics.forecasts.results import predict_metric, steps_ahead, to_decomposition, with_depletion
 from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
-from raftchaos.analytics.results.views import Decomposition, Forecast
+from raftchaos.analytics.results.views import Decomposition, Forecast, Limit
 from raftchaos.analytics.series import Series
 
 MIN_FORECAST_READINGS: Final = 30
@@ -26,19 +26,27 @@ MIN_FORECAST_STEP: Final = 10
 
 
 def forecast_metric(
-    metric: MetricDescriptor, series: Series, start: float, seconds: float, periods: Sequence[float] = ()
+    metric: MetricDescriptor,
+    series: Series,
+    start: float,
+    seconds: float,
+    periods: Sequence[float] = (),
+    limits: Sequence[Limit] = (),
 ) -> Forecast:
     """Forecast a metric for `seconds`, from the step that contains `start`.
 
     The series may end earlier, as it does during a fault. The intervals then widen with the time since its end.
     `periods` are the lengths of the seasons in seconds; by default they are detected. An objective's forecast reaches
     no further than its history is long if its intervals have no width, since they would claim certainty.
+    A resource that builds up to one of its `limits` gets the path that an insight of `series` would have.
 
     Raises:
         UsageError: See `fit_model`.
     """
     model = fit_model(series, steps_ahead(series, start, seconds), requested_periods(series, periods))
     forecast = predict_metric(metric, model, series, start, seconds)
+    if metric.is_exhaustible:
+        forecast = with_depletion(forecast, model, series, limits, metric.bounds)
     if len(forecast.points) <= len(series):
         return forecast
     last = forecast.points[-1]

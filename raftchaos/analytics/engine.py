@@ -14,6 +14,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP, decompose_metric, forecast_metric
 from raftchaos.analytics.anomalies.drift import Degradation
@@ -62,6 +63,7 @@ LATENCY_METRICS: Final = ("latency_p50", "latency_p95", "latency_p99")
 DEFAULT_IMPACT_METRICS: Final = ("latency_p95", "error_ratio")
 _TREND_HISTORY_STEPS: Final = 2880  # Two days of minutes, which can show a daily season.
 _COMPARISON_SECONDS: Final = 3600  # Without a warning, the worst proxy is the one with the highest mean in this time.
+_MAX_INSIGHT_AGE_SECONDS: Final = 60  # An insight is older only after a pause of the analyst, or in a library.
 _MIN_BASELINE_SECONDS: Final = 600.0
 _MIN_BASELINE_STEPS: Final = 15.0
 _MAX_BASELINE_LOOKBACK_FACTOR: Final = 6
@@ -234,13 +236,27 @@ class AdvancedAnalyticsEngine:
     ) -> Forecast:
         """Forecast what a metric would be without faults, for `horizon` minutes after `end`.
 
-        The other arguments select the history, as for `decompose`. The default is the last week.
+        A metric that has an insight gets the path behind it; see `current_forecast`. Otherwise, or if any other
+        argument selects the history as for `decompose`, a model is fitted. Its default history is the last week.
 
         Raises:
             NotFound: The metric is unknown.
             UsageError: There are too few readings, they ended too long ago, or the horizon is invalid.
         """
-        return self.plan_forecast(metric, horizon, start=start, end=end, step=step, periods=periods)()
+        has_own_history = start is not None or end is not None or step is not None or periods
+        current = None if has_own_history or horizon < 1 else self.current_forecast(metric, horizon)
+        return current or self.plan_forecast(metric, horizon, start=start, end=end, step=step, periods=periods)()
+
+    def current_forecast(self, metric: str, horizon: int) -> Forecast | None:
+        """Return the next `horizon` minutes of the path behind a metric's insight, or None if it has none."""
+        metric = self._of_worst_proxy(metric, self.history())
+        series = self.insights.series_of(metric)
+        if series is None or series.model is None:
+            return None
+        if abs(series.now() - series.refreshed_at) > _MAX_INSIGHT_AGE_SECONDS:
+            self.insight_tracker.refresh(series)
+        forecast = series.forecast(horizon * MINUTE)
+        return forecast and replace(forecast, metric=metric)
 
     def plan_forecast(
         self,
@@ -273,7 +289,8 @@ class AdvancedAnalyticsEngine:
                 "which is longer than its whole history",
                 hint="try again after five more minutes of readings",
             )
-        return partial(forecast_metric, describe(metric), series, end, horizon * MINUTE, periods)
+        own_limits = self.insights.limits_of_resource(metric, series)
+        return partial(forecast_metric, describe(metric), series, end, horizon * MINUTE, periods, own_limits)
 
     def generate_insights(self) -> list[Insight]:
         """Compare the forecasts of traffic, errors, latency and resources with their limits, most urgent first.

@@ -20,9 +20,9 @@ from raftchaos.analytics.forecasts.decomposition import decompose, requested_per
 from raftchaos.analytics.forecasts.imputation import resample
 from raftchaos.analytics.forecasts.model import MAX_HORIZON, fit_model
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS, prepare, trim_gaps
-from raftchaos.analytics.forecasts.results import UNBOUNDED, to_decomposition, to_forecast
+from raftchaos.analytics.forecasts.results import UNBOUNDED, to_decomposition, to_forecast, with_depletion
 from raftchaos.analytics.forecasts.wording import duration
-from raftchaos.analytics.results.views import MONTH_SECONDS, Decomposition, Forecast, SeriesAnomaly, Trend
+from raftchaos.analytics.results.views import MONTH_SECONDS, Decomposition, Forecast, Limit, SeriesAnomaly, Trend
 from raftchaos.analytics.series import Series
 from raftchaos.analytics.trends.trend import find_trend
 from raftchaos.common.errors import UsageError
@@ -128,8 +128,8 @@ class ExternalSeries:
         since = None if trend.since is None else self._calendar_time(trend.since)
         return replace(trend, since=since, change_points=changes)
 
-    def forecast(self, seconds: float | None) -> Forecast:
-        """Forecast the `seconds` after the last reading."""
+    def forecast(self, seconds: float | None, limits: Sequence[Limit] = ()) -> Forecast:
+        """Forecast the `seconds` after the last reading, as for a resource if it builds up to one of the `limits`."""
         series = self._series if seconds is None else self._series_for_horizon(seconds)
         if seconds is None:
             horizon = min(MAX_HORIZON, max(1, round(_DEFAULT_HORIZON_SHARE * len(self._series))))
@@ -143,6 +143,7 @@ class ExternalSeries:
                 )
         model = fit_model(series, horizon, requested_periods(series, self._period_seconds))
         forecast = to_forecast(self.name, model, model.predict(horizon), self._bounds)
+        forecast = with_depletion(forecast, model, series, limits, self._bounds)
         if forecast.points[-1].at > _LAST_FORECAST_TIME:
             raise UsageError("the forecast would end after the year 9000", hint="use a shorter --horizon")
         points = tuple(replace(point, at=self._calendar_time(point.at)) for point in forecast.points)

@@ -136,10 +136,11 @@ class InsightUpdater:
         present = history.recording.present
         cached_insights = []
         interval = MAX_LIFETIME_SECONDS
-        for series, insight in self._recorded.listed:
-            if series.model is None:
+        for series, _ in self._recorded.listed:
+            result = series.result
+            if series.model is None or result is None:
                 return  # This is a warning from before a restart.
-            cached = cache_insight(insight, series.model, history)
+            cached = cache_insight(result, series.model, history)
             cached_insights.append(replace(cached, is_reported=series.missing is None))
             interval = min(interval, _fit_interval(series.model, cached, present))
         self._is_filling = any(is_filling(cached, present) for cached in cached_insights)

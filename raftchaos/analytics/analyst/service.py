@@ -43,6 +43,7 @@ from raftchaos.analytics.analyst.protocol import (
 from raftchaos.analytics.analyst.saved_warnings import load_warnings, save_warnings
 from raftchaos.analytics.analyst.statistics_process import Job, ModelFitter, StatisticsPool, StatisticsProcess
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
+from raftchaos.analytics.insights.wording import worded_for
 from raftchaos.analytics.objectives.assigned import AssignedObjectives
 from raftchaos.analytics.objectives.queries import ObjectiveQueries
 from raftchaos.analytics.recording import storage
@@ -358,6 +359,14 @@ class AnalystService:
         objective = self._objectives.objectives.get(base_name(metric))
         return self._engine if objective is None else ObjectiveQueries(objective)
 
+    def _current_forecast(self, metric: str, horizon: int) -> ForecastResponse | None:
+        """Return the path behind a metric's insight, or None if a model has to be fitted for lack of one."""
+        forecast = self._source_of(metric).current_forecast(metric, horizon)
+        if forecast is None:
+            return None
+        insight = forecast.insight and worded_for(forecast.insight, self._clock.wall())
+        return ForecastResponse(forecast=msgspec.structs.replace(forecast, insight=insight), **self._common_fields())
+
     def _objective_analysis(self, metric: str) -> ObjectiveAnalysisResponse:
         analysis = self._objectives.get(base_name(metric)).analysis()
         if metric != analysis.name:
@@ -367,6 +376,12 @@ class AnalystService:
                 series=tuple(series for series in analysis.series if series.metric in selected),
                 anomalies=tuple(anomaly for anomaly in analysis.anomalies if anomaly.metric in selected),
             )
+        now = self._clock.wall()
+        worded = tuple(
+            msgspec.structs.replace(series, insight=series.insight and worded_for(series.insight, now))
+            for series in analysis.series
+        )
+        analysis = msgspec.structs.replace(analysis, series=worded)
         return ObjectiveAnalysisResponse(analysis=analysis, **self._common_fields())
 
     def _objective_anomalies(self, since: float) -> Anomalies:
@@ -388,6 +403,10 @@ class AnalystService:
         if self._clock.boot() > query.deadline:
             return None
         try:
+            if operation == "currentForecast":
+                if response := self._current_forecast(query.fields["metric"], query.fields["horizon"]):
+                    return QueryResult(query_id, msgspec.json.encode(response))
+                return self._run_query(msgspec.structs.replace(query, operation="forecast"))
             if operation in self._slow_operations:
                 analysis = self._slow_operations[operation].plan(**query.fields)
                 self._statistics.submit(Job(key=query, kind=operation, function=analysis, deadline=query.deadline))
@@ -395,8 +414,7 @@ class AnalystService:
             if operation not in self._query_handlers:
                 operations = ", ".join([*self._query_handlers, *self._slow_operations])
                 raise NotFound(f"found the query {operation!r:.40}, expected one of {operations}")
-            response = self._query_handlers[operation](**query.fields)
-            return QueryResult(query_id, msgspec.json.encode(response))
+            return QueryResult(query_id, msgspec.json.encode(self._query_handlers[operation](**query.fields)))
         except RaftchaosError as error:
             return _failure(query, error)
         except Exception as error:  # A bug in one analysis must not stop the recording.

@@ -32,6 +32,8 @@ MIN_RISE: Final = 1 / 3
 """The share of the headroom by which a resource must have risen before that rise is continued."""
 _MIN_RISE_SECONDS: Final = 180  # A briefer rise may be a program that starts. It must be as large as the headroom.
 _MIN_STEPS: Final = 3  # With fewer, nothing is left of a rise without its steepest part.
+_REPETITIONS: Final = 2  # A steep rise that has come back this often, at the same size, is a batch job.
+_MIN_IDLE_SHARE: Final = 0.05  # Of the history. The rise during a shorter gap says more about noise than about growth.
 _RANGE_RISES: Final = (1 / 9, 1 / 3, 1.0)  # The shares of the headroom whose paces the range covers.
 _MAX_LEVELS: Final = 2000  # This bounds the cost, and hardly affects the result.
 
@@ -96,13 +98,21 @@ class _Marks(NamedTuple):
         return np.asarray((self.levels[first:] - earlier_levels) / seconds)
 
     def trimmed_pace(self, trimmed_share: float) -> float:
-        """Return the rise per second without the steepest part, which is at least the largest step."""
-        steepest_seconds = trimmed_share * self.seconds
-        steepest_rise = float(self.paces(steepest_seconds).max()) * steepest_seconds
-        changes = np.diff(self.levels)
-        step = int(changes.argmax())
-        without_step = (self.rise - changes[step]) / (self.seconds - (self.times[step + 1] - self.times[step]))
-        return max(0.0, min(float(without_step), (self.rise - steepest_rise) / (self.seconds - steepest_seconds)))
+        """Return the rise per second without the steepest part, as far as that has not been repeated twice."""
+        part_seconds = max(trimmed_share * self.seconds, float(np.diff(self.times).min()))
+        # A part is extended to whole steps, so that it cannot end in the middle of a jump.
+        ends = np.minimum(np.searchsorted(self.times, self.times + 0.999 * part_seconds), len(self.times) - 1)
+        rises = self.levels[ends] - self.levels
+        first = int(rises.argmax())
+        steepest_rise = float(rises[first])
+        steepest_seconds = float(self.times[ends[first]] - self.times[first])
+        if steepest_rise in (0, self.rise):
+            return 0.0
+        for _ in range(_REPETITIONS):
+            start = int(rises.argmax())
+            rises[np.searchsorted(ends, start, side="right") : ends[start]] = 0
+        weight = min(1.0, COMPARABLE_RATIO * (1 - float(rises.max()) / steepest_rise))
+        return (self.rise - weight * steepest_rise) / (self.seconds - weight * steepest_seconds)
 
 
 def estimate_time_left(
@@ -152,8 +162,8 @@ def estimate_time_left(
 def _while_running(times: Floats, usages: Floats, levels: Floats, capacity: float) -> _Marks:
     """Return the marks at all times from the first reading to the last, with the rise during a gap spread over it.
 
-    Nothing grows on a host that is off, or in a resource that is full. So such times are shortened to what their rise
-    takes at the usual pace.
+    Nothing grows on a host that is off, or in a resource that is full. So a long period of either kind is shortened to
+    the time that its rise takes at the usual pace.
     """
     is_known = np.isfinite(usages)
     positions = np.flatnonzero(is_known)
@@ -162,9 +172,14 @@ def _while_running(times: Floats, usages: Floats, levels: Floats, capacity: floa
     steps = np.diff(times[covered])
     rises = np.diff(filled)
     is_seen = is_known[covered][1:] & is_known[covered][:-1]
-    if seen_rise := rises[is_seen].sum():
-        is_running = is_seen & (usages[covered][1:] < capacity)
-        steps = np.where(is_running, steps, np.minimum(steps, rises / seen_rise * steps[is_seen].sum()))
+    is_stuck = is_seen & (rises == 0) & (usages[covered][1:] >= capacity)
+    # Each reading begins a period, unless the resource is stuck on both sides of it.
+    periods = np.cumsum(is_known[covered][:-1] & ~(is_stuck & np.append(False, is_stuck[:-1])))
+    period_seconds = np.bincount(periods, steps)[periods]
+    is_idle = (is_stuck | ~is_seen) & (period_seconds > _MIN_IDLE_SHARE * steps.sum())
+    if usual_rise := rises[~is_idle].sum():
+        needed_seconds = np.bincount(periods, rises)[periods] / usual_rise * steps[~is_idle].sum()
+        steps = np.where(is_idle, steps * np.minimum(1, needed_seconds / period_seconds), steps)
     elapsed, kept = np.unique(np.append(0.0, np.cumsum(steps)), return_index=True)
     return _Marks(elapsed, filled[kept])
 
@@ -210,9 +225,10 @@ def _has_slowed(earlier: _Marks, latest: _Marks, tolerance: float) -> bool:
         return False
     if COMPARABLE_RATIO * latest.pace < earlier.paces(latest.seconds / COMPARABLE_RATIO).min():
         return True
-    # Earlier marks show how the pace varies only if they are long enough for several such periods.
-    largest_earlier_shortfall = earlier.pace - float(earlier.paces(latest.seconds).min())
-    return earlier.seconds > 2 * latest.seconds and shortfall > COMPARABLE_RATIO * largest_earlier_shortfall
+    # Earlier marks show how the pace varies only for periods of which they have several.
+    seconds = min(latest.seconds, earlier.seconds / COMPARABLE_RATIO)
+    largest_earlier_shortfall = earlier.pace - float(earlier.paces(seconds).min())
+    return shortfall > COMPARABLE_RATIO * largest_earlier_shortfall
 
 
 def _with_range(seconds: float, regime: _Marks, headroom: float, margin: float) -> TimeLeft:

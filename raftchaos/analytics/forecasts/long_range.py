@@ -1,4 +1,4 @@
-"""Forecasts a series as far as its history supports, and finds the time at which a load will cross a limit.
+"""Forecasts a series as far as its history supports.
 
 Only `fit_long_range` needs statsmodels. Its `LongRangeForecast` is small enough to keep for hundreds of series.
 """
@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import dataclass
-from statistics import NormalDist
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -17,8 +16,8 @@ from raftchaos.analytics.forecasts.blocks import DAY, blocks, row_medians, steps
 from raftchaos.analytics.forecasts.cleanups import Cleanup
 from raftchaos.analytics.forecasts.decomposition import DecomposedSeries, decompose, with_cleanups
 from raftchaos.analytics.forecasts.model import ForecastModel, fit_model
+from raftchaos.analytics.forecasts.path import ForecastPath
 from raftchaos.analytics.forecasts.preparation import PreparedSeries, trim_gaps
-from raftchaos.analytics.results.views import Limit
 from raftchaos.analytics.series import Floats, Series
 
 MAX_SECONDS_AHEAD: Final = 30 * DAY
@@ -26,90 +25,44 @@ MIN_LONG_HISTORY: Final = 3 * DAY
 """In a shorter history, the flank of a daily season may pass for a trend."""
 _HORIZON_PER_HISTORY: Final = 2.2  # two weeks, which Prometheus keeps by default, give the longest forecast
 _MAX_CALIBRATED_STEPS: Final = 360  # bounds the cost of a backtest
-_INTERVAL_LEVEL: Final = 0.95
-_WIDTH_80_PER_95: Final = NormalDist().inv_cdf(0.9) / NormalDist().inv_cdf(0.975)  # by a normal approximation
 _BUCKETS: Final = 300  # each ends about 3 % further ahead than the one before, which bounds the error of a time
 
 
-class ForecastRange(NamedTuple):
-    """A predicted value with its 95 % prediction interval."""
+class Seasons(NamedTuple):
+    """One cycle of each season of a series, in steps of `step` seconds from the time `start`."""
 
-    value: float
-    low: float
-    high: float
+    cycles: tuple[Floats, ...]
+    start: float
+    step: float
 
+    @classmethod
+    def of(cls, decomposed: DecomposedSeries) -> Seasons:
+        """Return the median cycles of a decomposition."""
+        seasonal = decomposed.components.seasonal
+        cycles = tuple(row_medians(blocks(season, period).T) for period, season in seasonal.items())
+        return cls(cycles, decomposed.prepared.series.end, decomposed.prepared.series.step)
 
-class TimeToLimit(NamedTuple):
-    """The seconds until a forecast, and each bound of its 80 % interval, first reach a limit."""
+    @property
+    def longest_seconds(self) -> float:
+        """The length of the longest season, or 0 if there is none."""
+        return self.step * max(map(len, self.cycles), default=0)
 
-    expected: float
-    earliest: float
-    latest: float | None
-    """None if that is after the end of the forecast."""
+    def at(self, times: Floats) -> Floats:
+        """Return the sum of the seasons at past or future `times`."""
+        positions = np.round((times - self.start) / self.step).astype(int)
+        return sum((cycle[positions % len(cycle)] for cycle in self.cycles), np.zeros(len(times)))
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
 class LongRangeForecast:
-    """The forecast of a series without further clean-ups. Times are in seconds since the epoch.
+    """The forecast of a series without further clean-ups."""
 
-    `times`, `median`, `low` and `high` have the same shape. They hold each of the first steps, and of later ones only
-    the peaks and troughs. The values are not clipped to what the metric can be.
-    """
-
-    model: str
-    """The name of the model."""
-    times: Floats
-    median: Floats
-    low: Floats
-    high: Floats
+    path: ForecastPath
+    """Each of the first steps, and of later ones the peaks and troughs. It is not clipped to what the metric can be."""
     drift_per_second: float
     """The slope of the forecast without its seasons, or 0 if the model has none."""
     cleanups: tuple[Cleanup, ...]
-    step: float
-    cycles: tuple[Floats, ...]
-    """One cycle of each season, in steps of `step` seconds from `cycles_start`."""
-    cycles_start: float
-
-    @property
-    def start(self) -> float:
-        """The time of the first predicted step."""
-        return float(self.times[0])
-
-    @property
-    def end(self) -> float:
-        """The time of the last predicted step."""
-        return float(self.times[-1])
-
-    def at(self, time: float) -> ForecastRange:
-        """Return the forecast for a time. Before `start` and after `end`, it is that of the nearest step."""
-        return ForecastRange(*(float(np.interp(time, self.times, path)) for path in (self.median, self.low, self.high)))
-
-    def seasonal_at(self, times: Floats) -> Floats:
-        """Return the sum of the seasons at past or future `times`."""
-        positions = np.round((times - self.cycles_start) / self.step).astype(int)
-        return sum((cycle[positions % len(cycle)] for cycle in self.cycles), np.zeros(len(times)))
-
-    def time_to_limit(self, limit: Limit, now: float) -> TimeToLimit | None:
-        """Return how long after `now` a limit will be reached, or None if that is not expected before `end`."""
-        low, high = (self.median + _WIDTH_80_PER_95 * (bound - self.median) for bound in (self.low, self.high))
-        nearer, farther = (high, low) if limit.side == "upper" else (low, high)
-        expected = self._seconds_until(self.median, limit, now)
-        earliest = self._seconds_until(nearer, limit, now)
-        if expected is None or earliest is None:
-            return None
-        return TimeToLimit(expected, earliest, self._seconds_until(farther, limit, now))
-
-    def _seconds_until(self, path: Floats, limit: Limit, now: float) -> float | None:
-        if now > self.end:
-            return None
-        times = np.append(now, self.times[self.times > now])
-        values = np.interp(times, self.times, path)
-        excess = values - limit.value if limit.side == "upper" else limit.value - values
-        if excess.max() <= 0:
-            return None
-        first = int(np.argmax(excess > 0))
-        crossing = slice(max(0, first - 1), first + 1)
-        return float(np.interp(0.0, excess[crossing], times[crossing])) - now
+    seasons: Seasons
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -129,29 +82,32 @@ def fit_long_range(series: Series) -> LongRangeFit:
     """
     # The intervals of `StlArimaModel` are calibrated for this horizon; those of `AggregatedModel` always for a day.
     model = fit_model(series, int(np.clip(len(series), 1, _MAX_CALIBRATED_STEPS)))
-    recorded = trim_gaps(series.between(model.history.series.times[0], series.end))
-    if isinstance(model, AggregatedModel):
-        raw = PreparedSeries(recorded, model.periods, model.history.outliers[: len(recorded)])
-        decomposed = with_cleanups(raw, model.components, model.cleanups)
-    else:
-        decomposed = decompose(recorded)
-    prediction = model.predict(steps_in(_supported_seconds(recorded), series.step))
-    low, high = prediction.interval(_INTERVAL_LEVEL)
-    extreme_indices = _peaks_and_troughs(prediction.median)
-    seasonal = decomposed.components.seasonal
+    decomposed = decomposition_of(model, series)
+    prediction = model.predict(steps_in(_supported_seconds(_modeled_part(model, series)), series.step))
+    low80, high80 = prediction.interval(0.8)
+    low95, high95 = prediction.interval(0.95)
+    extremes = _peaks_and_troughs(prediction.median)
+    quantiles = np.array([low95, low80, prediction.median, high80, high95])
     forecast = LongRangeForecast(
-        model=model.name,
-        times=prediction.times[extreme_indices],
-        median=prediction.median[extreme_indices],
-        low=low[extreme_indices],
-        high=high[extreme_indices],
+        path=ForecastPath(prediction.times[extremes], quantiles[:, extremes]),
         drift_per_second=model.drift_per_second,
         cleanups=model.cleanups,
-        step=series.step,
-        cycles=tuple(row_medians(blocks(season, period).T) for period, season in seasonal.items()),
-        cycles_start=decomposed.prepared.series.end,
+        seasons=Seasons.of(decomposed),
     )
     return LongRangeFit(forecast=forecast, model=model, decomposed=decomposed)
+
+
+def decomposition_of(model: ForecastModel, series: Series) -> DecomposedSeries:
+    """Return the decomposition of the series to which a model was fitted."""
+    recorded = _modeled_part(model, series)
+    if not isinstance(model, AggregatedModel):
+        return decompose(recorded)
+    raw = PreparedSeries(recorded, model.periods, model.history.outliers[: len(recorded)])
+    return with_cleanups(raw, model.components, model.cleanups)
+
+
+def _modeled_part(model: ForecastModel, series: Series) -> Series:
+    return trim_gaps(series.between(model.history.series.times[0], series.end))
 
 
 def _supported_seconds(history: Series) -> float:

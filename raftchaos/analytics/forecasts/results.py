@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
@@ -10,11 +11,13 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts import wording
 from raftchaos.analytics.forecasts.decomposition import DecomposedSeries
+from raftchaos.analytics.forecasts.long_range import Seasons, decomposition_of
 from raftchaos.analytics.forecasts.model import ForecastModel, naive_forecast
 from raftchaos.analytics.forecasts.prediction import Prediction
 from raftchaos.analytics.forecasts.preparation import PreparedSeries
+from raftchaos.analytics.forecasts.resource_path import Depletion, Readings, find_depletion
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
-from raftchaos.analytics.results.views import Decomposition, Forecast, ForecastPoint, Season
+from raftchaos.analytics.results.views import Decomposition, Forecast, ForecastMethod, ForecastPoint, Limit, Season
 from raftchaos.analytics.series import Floats, Series
 
 UNBOUNDED: Final = (-math.inf, math.inf)
@@ -67,6 +70,28 @@ def to_forecast(
         points=tuple(map(ForecastPoint, prediction.times.tolist(), *clipped, strict=False)),
         notes=notes,
         fit_errors={wording.order_name(order): reason for order, reason in model.failures.items()},
+    )
+
+
+def with_depletion(
+    forecast: Forecast, model: ForecastModel, series: Series, limits: Sequence[Limit], bounds: tuple[float, float]
+) -> Forecast:
+    """Return the forecast of `model`, with the path of an insight in its place if the series builds up to a limit."""
+    count = np.flatnonzero(np.isfinite(series.values))[-1] + 1
+    readings = Readings(series.times[:count], series.values[:count])
+    outcomes = [find_depletion(readings, limit) for limit in limits]
+    depletions = [outcome for outcome in outcomes if isinstance(outcome, Depletion)]
+    if not depletions:
+        return forecast
+    first = min(depletions, key=lambda depletion: depletion.time_left.expected)
+    times = np.array([point.at for point in forecast.points])
+    path = first.path(Seasons.of(decomposition_of(model, series)), times).sampled(times).clipped(bounds)
+    return replace(
+        forecast,
+        model=wording.method_name(ForecastMethod.PEAKS, forecast.model),
+        points=path.points([point.naive for point in forecast.points]),
+        notes=(),
+        fit_errors={},
     )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.analytics.forecasts.arima import Order
+from raftchaos.analytics.results.views import ForecastMethod
 
 _DURATION_UNITS: Final = (("d", 86_400.0), ("h", 3_600.0), ("min", 60.0))
 
@@ -51,6 +52,22 @@ def aggregated_model_name(periods: Sequence[int], order: Order, *, has_drift: bo
     if periods:
         name = f"season({','.join(map(str, periods))}) + {name}"
     return f"{name} with drift" if has_drift else name
+
+
+def method_name(method: ForecastMethod, model: str) -> str:
+    """Name the method behind a path, given the name of the series' model."""
+    return {
+        ForecastMethod.MODEL: model,
+        ForecastMethod.REGIME: f"the course of the latest readings, and then {model}",
+        ForecastMethod.PEAKS: "the trend of the peaks",
+        ForecastMethod.LEVEL: "the level of the newest readings",
+        ForecastMethod.DATE: "the days until the date",
+    }[method]
+
+
+def reach_note(seconds: float) -> str:
+    """Return a sentence that says why a forecast ends before the requested horizon."""
+    return f"The readings support no forecast further ahead than {duration(seconds)}."
 
 
 def cleanup_count(count: int) -> str:

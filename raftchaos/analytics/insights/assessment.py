@@ -21,15 +21,25 @@ from typing import Final, NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
+from raftchaos.analytics.forecasts.blocks import HOUR
+from raftchaos.analytics.forecasts.path import ForecastPath
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.insights import wording
+from raftchaos.analytics.insights.assessed import Assessed, path_without_model
 from raftchaos.analytics.insights.extrapolation import Extrapolation, extrapolate
-from raftchaos.analytics.insights.metric_model import MetricModel
-from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
+from raftchaos.analytics.insights.metric_model import MetricModel, has_left_interval
+from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, DECISIVE_READINGS, Baseline, current_value
 from raftchaos.analytics.insights.time_to_limit import with_time_to_limit
 from raftchaos.analytics.insights.transitions import ShortWindow, reading_noise
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
-from raftchaos.analytics.results.views import Crossing, Forecast, ForecastPoint, Insight, InsightStatus, Limit
+from raftchaos.analytics.results.views import (
+    HORIZON_SECONDS,
+    ForecastMethod,
+    ForecastPoint,
+    Insight,
+    InsightStatus,
+    Limit,
+)
 from raftchaos.analytics.series import Floats, Series, closest_reading
 
 
@@ -46,7 +56,6 @@ _TO_RAISE: Final = _WarningLevel(probability=0.8, used_headroom=0.3)
 _TO_KEEP: Final = _WarningLevel(probability=0.5, used_headroom=0.15)
 """Keeping a warning takes less evidence than raising it (hysteresis), so that noise does not turn it on and off."""
 _WATCH_PROBABILITY: Final = 0.025  # Below this, the 95 % interval of the level stays within the limit.
-_DECISIVE_READINGS: Final = CURRENT_READINGS // 2 + 1  # This many readings at another level move the current value.
 _MAX_WIDTH_RATIO: Final = 4.0
 """A forecast is ignored if its interval is more than this many times as wide as the extrapolated regime's."""
 _BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repeated for every reading.
@@ -74,14 +83,14 @@ class _Present:
         of the last few readings is closest to the regime's line.
         """
         if self.extrapolation.is_moving:
-            return closest_reading(self.recent.readings[-_DECISIVE_READINGS:], self.extrapolation.level.value)
+            return closest_reading(self.recent.readings[-DECISIVE_READINGS:], self.extrapolation.level.value)
         return current_value(self.recent)
 
 
 def assess(
     model: MetricModel, recent: Series, short_window: ShortWindow, now: float, previous_status: InsightStatus | None
-) -> Insight:
-    """Compare a metric with the limit that is most at risk.
+) -> Assessed:
+    """Find the path of a metric, and compare it with the limit that is most at risk.
 
     Args:
         model: The latest model of the metric.
@@ -98,7 +107,7 @@ def assess(
         if remaining.reading_count > MIN_READINGS:
             recent = remaining
     has_warning = previous_status is not None and previous_status.is_warning
-    insight = _assess_level(model, recent, now, has_warning=has_warning)
+    insight, path = _assess_level(model, recent, now, has_warning=has_warning)
     if (
         insight.limit is not None
         and insight.is_beyond_limit(insight.current)
@@ -113,12 +122,15 @@ def assess(
             has_level_followed = limit.excess(insight.current) >= min(map(limit.excess, readings.tolist()))
             if not (insight.status is InsightStatus.BREACHED and has_level_followed):
                 insight = _after_sudden_change(insight, limit, readings)
+    if insight.is_sudden:
+        path = path_without_model(insight)
     # The short window of an objective is not free of faults, and no newer than its recent readings.
     newest = short_window.read(_NEWEST_SECONDS) if model.descriptor.resource is not None else None
-    insight = with_time_to_limit(insight, model, with_ended_breaches, newest, has_warning=has_warning)
+    short = Assessed(insight, path)
+    insight, path = with_time_to_limit(short, model, with_ended_breaches, newest, has_warning=has_warning)
     if insight.status is InsightStatus.OK and often_crossed is not None:
         insight = replace(insight, status=InsightStatus.UNCERTAIN, limit=often_crossed)
-    return wording.with_wording(insight)
+    return Assessed(wording.with_wording(insight), path)
 
 
 def assess_without_model(
@@ -154,6 +166,8 @@ def assess_without_model(
             limit=limit,
             crossing=None,
             is_sudden=True,
+            method=ForecastMethod.LEVEL,
+            lookahead_seconds=HORIZON_SECONDS,
         )
         return wording.with_wording(insight)
     return None
@@ -176,48 +190,38 @@ def _after_sudden_change(insight: Insight, limit: Limit, readings: Floats) -> In
         limit=limit,
         crossing=None,
         is_sudden=True,
+        method=ForecastMethod.LEVEL,
     )
 
 
-def _assess_level(model: MetricModel, recent: Series, now: float, *, has_warning: bool) -> Insight:
+def _assess_level(model: MetricModel, recent: Series, now: float, *, has_warning: bool) -> Assessed:
     """Compare the level with the limits. A new warning about a future crossing needs two readings in a row."""
-    insight = _assess_readings(model, recent, now, _TO_KEEP if has_warning else _TO_RAISE)
+    insight, path = _assess_readings(model, recent, now, _TO_KEEP if has_warning else _TO_RAISE)
     if insight.status is InsightStatus.APPROACHING and not has_warning:
         # Noise sometimes looks like the start of a rise, so a new warning must also hold without the newest reading.
         earlier = recent.between(0, recent.times[np.isfinite(recent.values)][-1])
-        if not _assess_readings(model, earlier, now, _TO_RAISE).status.is_warning:
+        if not _assess_readings(model, earlier, now, _TO_RAISE).insight.status.is_warning:
             insight = replace(insight, status=InsightStatus.UNCERTAIN)
-    return insight
+    return Assessed(insight, path)
 
 
-def _assess_readings(model: MetricModel, recent: Series, now: float, warning_level: _WarningLevel) -> Insight:
+def _assess_readings(model: MetricModel, recent: Series, now: float, warning_level: _WarningLevel) -> Assessed:
     """Return the most urgent comparison of a limit with the model's forecast or with the extrapolated regime."""
     step = model.forecast.step_seconds
     times = step * (now // step + np.arange(math.ceil(model.horizon_seconds / step), dtype=np.float64))
     extrapolation = extrapolate(model, recent, times)
     forecast = tuple(point for point in model.forecast.points if times[0] <= point.at <= times[-1])
-    outlooks = [extrapolation.points]
+    outlooks = {}
     if not has_left_interval(model.forecast, recent) and _agree(forecast, extrapolation.points):
-        outlooks = [forecast, extrapolation.points] if extrapolation.is_moving else [forecast]
+        outlooks[ForecastMethod.MODEL] = forecast
+    if extrapolation.is_moving or not outlooks:
+        outlooks[ForecastMethod.REGIME] = extrapolation.points
     present = _Present(at=now, recent=recent, extrapolation=extrapolation, warning_level=warning_level)
-    candidates = [_compare(model, present, points, limit) for points in outlooks for limit in model.baseline.limits]
-    if not candidates:
-        return _without_limit(model, present, outlooks[-1])
-    return min(candidates, key=urgency_rank)
-
-
-def has_left_interval(forecast: Forecast, recent: Series) -> bool:
-    """Return whether the latest readings are all above or all below the 95 % interval of a forecast.
-
-    A reading from before the forecast is compared with its first step, as the model may have taken it for an outlier.
-    """
-    times = recent.times[np.isfinite(recent.values)][-_DECISIVE_READINGS:]
-    indices = np.clip((times - forecast.points[0].at) // forecast.step_seconds, 0, len(forecast.points) - 1)
-    points = [forecast.points[int(index)] for index in indices]
-    readings = recent.readings[-_DECISIVE_READINGS:]
-    is_above = readings > [point.high95 for point in points]
-    is_below = readings < [point.low95 for point in points]
-    return bool(is_above.all() or is_below.all())
+    candidates = []
+    for method, points in outlooks.items():
+        result = _without_limit(model, present, method, points)
+        candidates += [_compare(result, model, present, points, limit) for limit in model.baseline.limits]
+    return min(candidates, key=lambda candidate: urgency_rank(candidate.insight), default=result)
 
 
 def _agree(forecast: Sequence[ForecastPoint], extrapolated: Sequence[ForecastPoint]) -> bool:
@@ -281,8 +285,10 @@ def _keeps_crossing(recent: Series, limit: Limit) -> bool:
     return limit.source == "objective" and burst_count >= _MIN_BURSTS
 
 
-def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoint], limit: Limit) -> Insight:
-    """Return the insight for one limit and one prediction, whose steps are `points`."""
+def _compare(
+    result: Assessed, model: MetricModel, present: _Present, points: Sequence[ForecastPoint], limit: Limit
+) -> Assessed:
+    """Return the result of one prediction, whose steps are `points`, with its status for one limit."""
     current = present.value
     probability = _probability_beyond(points, limit)
     if not _may_warn_ahead(model.baseline, present, points, limit):
@@ -295,19 +301,17 @@ def _compare(model: MetricModel, present: _Present, points: Sequence[ForecastPoi
         status = InsightStatus.UNCERTAIN
     else:
         status = InsightStatus.OK
-    return replace(
-        _without_limit(model, present, points),
-        status=status,
-        limit=limit,
-        crossing=None if status in (InsightStatus.OK, InsightStatus.BREACHED) else _crossing(points, limit),
-    )
+    crossing = None if status in (InsightStatus.OK, InsightStatus.BREACHED) else result.path.crossing(limit)
+    return Assessed(replace(result.insight, status=status, limit=limit, crossing=crossing), result.path)
 
 
-def _without_limit(model: MetricModel, present: _Present, points: Sequence[ForecastPoint]) -> Insight:
-    """Return an insight with the status OK that has the values of a prediction, but no limit yet."""
+def _without_limit(
+    model: MetricModel, present: _Present, method: ForecastMethod, points: Sequence[ForecastPoint]
+) -> Assessed:
+    """Return a result with the status OK that has the values of a prediction, but no limit yet."""
     metric = model.descriptor
     last = points[-1]
-    return Insight(
+    insight = Insight(
         metric=metric.name,
         label=metric.label,
         kind=metric.kind,
@@ -329,7 +333,10 @@ def _without_limit(model: MetricModel, present: _Present, points: Sequence[Forec
         high=last.high95,
         limit=None,
         crossing=None,
+        method=method,
+        trend_per_hour=HOUR * model.long_range.drift_per_second,
     )
+    return Assessed(insight, ForecastPath.of(points))
 
 
 def _may_warn_ahead(baseline: Baseline, present: _Present, points: Sequence[ForecastPoint], limit: Limit) -> bool:
@@ -343,7 +350,7 @@ def _may_warn_ahead(baseline: Baseline, present: _Present, points: Sequence[Fore
     if limit.side == "lower" and limit.source == "history":
         return False
     # After a recovery, the forecast may lag behind the latest readings.
-    worst_reading = max(present.recent.readings[-_DECISIVE_READINGS:].tolist(), key=limit.excess)
+    worst_reading = max(present.recent.readings[-DECISIVE_READINGS:].tolist(), key=limit.excess)
     level = min(points[0].value, worst_reading, key=limit.excess)
     is_exceeded_at_usual_peaks = max(limit.excess(baseline.low), limit.excess(baseline.high)) >= 0
     return is_exceeded_at_usual_peaks or baseline.used_headroom(level, limit) >= present.warning_level.used_headroom
@@ -364,15 +371,3 @@ def _probability_beyond(points: Sequence[ForecastPoint], limit: Limit) -> float:
         deviation = math.sqrt(variance - averaged_out)
         probabilities.append(NormalDist().cdf(excess / deviation) if deviation else float(excess > 0))
     return max(probabilities)
-
-
-def _crossing(points: Sequence[ForecastPoint], limit: Limit) -> Crossing | None:
-    """Return when the prediction and each bound of its 80 % interval pass the limit, or None if none of them does."""
-
-    def first_time_beyond(values: Iterable[float]) -> float | None:
-        return next((point.at for point, value in zip(points, values, strict=True) if limit.excess(value) > 0), None)
-
-    earliest = first_time_beyond(max(point.low80, point.high80, key=limit.excess) for point in points)
-    latest = first_time_beyond(min(point.low80, point.high80, key=limit.excess) for point in points)
-    expected = first_time_beyond(point.value for point in points)
-    return None if earliest is None else Crossing(earliest=earliest, latest=latest, expected=expected)

@@ -7,7 +7,9 @@ from typing import Final
 
 import numpy as np
 
+from raftchaos.analytics.forecasts.path import HIGH_95, LOW_95, MEDIAN, ForecastPath
 from raftchaos.analytics.history import History
+from raftchaos.analytics.insights.assessed import Assessed
 from raftchaos.analytics.insights.cached_insight import (
     LATEST_SECONDS,
     MEMORY_SECONDS,
@@ -17,35 +19,31 @@ from raftchaos.analytics.insights.cached_insight import (
 )
 from raftchaos.analytics.insights.metric_model import MetricModel
 from raftchaos.analytics.insights.transitions import SHORT_STEP
-from raftchaos.analytics.results.views import Insight
 
 _MINUTE: Final = 60
 
 
-def cache_insight(insight: Insight, model: MetricModel, history: History) -> CachedInsight:
-    """Return an insight that was made with `model`, together with its forecast and its latest readings."""
-    forecast = expected_values(model)
-    due = next((expected for expected in forecast if expected.at == insight.due_at), None)
-    if due is None or due.value != insight.predicted:
-        # The insight comes from the current regime and not from the model, so only the model's seasons apply.
-        seasonal_when_due = float(model.long_range.seasonal_at(np.array([insight.due_at]))[0])
-        forecast = [_with_season(insight, expected, seasonal_when_due) for expected in forecast]
+def cache_insight(result: Assessed, model: MetricModel, history: History) -> CachedInsight:
+    """Return an insight that was made with `model`, together with its path and its latest readings."""
+    insight = result.insight
     return CachedInsight(
         insight=insight,
-        forecast=tuple(forecast),
+        forecast=tuple(expected_values(model, result.path)),
         readings=tuple(recent_readings(history, insight.metric)) if insight.resource else (),
         trend=model.trend,
     )
 
 
-def expected_values(model: MetricModel) -> list[ExpectedValue]:
-    """Return each step of a model's short forecast, with its interval and its seasonal part."""
-    points = model.forecast.points
-    seasonal_parts = model.long_range.seasonal_at(np.array([point.at for point in points])).tolist()
-    return [
-        ExpectedValue(point.at, point.value, point.low95, point.high95, seasonal)
-        for point, seasonal in zip(points, seasonal_parts, strict=True)
-    ]
+def expected_values(model: MetricModel, path: ForecastPath | None = None) -> list[ExpectedValue]:
+    """Return the value, the interval and the seasonal part at each step of a model's short forecast.
+
+    The values are those of `path`, or else the model's own.
+    """
+    own_path = ForecastPath.of(model.forecast.points)
+    times = own_path.times
+    quantiles = (path or own_path).sampled(times).quantiles
+    columns = (times, quantiles[MEDIAN], quantiles[LOW_95], quantiles[HIGH_95], model.long_range.seasons.at(times))
+    return [ExpectedValue(*row) for row in np.transpose(columns).tolist()]
 
 
 def recent_readings(history: History, metric: str) -> list[Reading]:
@@ -61,9 +59,3 @@ def recent_readings(history: History, metric: str) -> list[Reading]:
         pairs = zip(series.times.tolist(), series.values.tolist(), strict=True)
         readings += [Reading(at, value) for at, value in pairs if math.isfinite(value)]
     return readings
-
-
-def _with_season(insight: Insight, expected: ExpectedValue, seasonal_when_due: float) -> ExpectedValue:
-    """Return `expected` with the insight's prediction as its values, adjusted for the difference in the season."""
-    change = expected.seasonal - seasonal_when_due
-    return expected._replace(value=insight.predicted + change, low=insight.low + change, high=insight.high + change)

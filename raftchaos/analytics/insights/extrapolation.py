@@ -40,7 +40,7 @@ class Extrapolation:
 def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolation:
     """Continue the current regime of `recent`, which has at least ten readings, to the future `times`."""
     reading_times = recent.times[np.isfinite(recent.values)]
-    seasonal = model.long_range.seasonal_at(reading_times)
+    seasonal = model.long_range.seasons.at(reading_times)
     steps = np.round((reading_times - reading_times[0]) / recent.step)
     regime = find_regime(steps, recent.readings - seasonal)
     level = regime.line.level(steps[-1])
@@ -51,7 +51,7 @@ def extrapolate(model: MetricModel, recent: Series, times: Floats) -> Extrapolat
 
     # The first step may begin before the latest reading. The line is not followed backward for it.
     moving_steps = np.clip((times - reading_times[-1]) / recent.step, 0, remaining_steps)
-    values = level.value + regime.slope.value * moving_steps + model.long_range.seasonal_at(times)
+    values = level.value + regime.slope.value * moving_steps + model.long_range.seasons.at(times)
     # The errors of the level and of the slope come from the same readings, so they add up.
     deviations = np.hypot(level.error + regime.slope.error * moving_steps, regime.line.noise[-1])
     bounds = model.descriptor.bounds

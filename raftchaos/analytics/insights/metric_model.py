@@ -10,7 +10,7 @@ import numpy as np
 
 from raftchaos.analytics.forecasts.long_range import LongRangeForecast, fit_long_range
 from raftchaos.analytics.forecasts.results import predict_metric
-from raftchaos.analytics.insights.thresholds import Baseline
+from raftchaos.analytics.insights.thresholds import DECISIVE_READINGS, Baseline
 from raftchaos.analytics.results.analyst_report import LatestComponents
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import HORIZON_SECONDS, Forecast
@@ -64,8 +64,22 @@ class MetricModel:
 
     def components_at(self, time: float, observed: float) -> LatestComponents:
         """Split a reading from after the fit into trend, seasons and remainder."""
-        seasonal = float(self.long_range.seasonal_at(np.array([time]))[0])
+        seasonal = float(self.long_range.seasons.at(np.array([time]))[0])
         return LatestComponents(observed, self.trend, seasonal, observed - self.trend - seasonal)
+
+
+def has_left_interval(forecast: Forecast, recent: Series) -> bool:
+    """Return whether the latest readings are all above or all below the 95 % interval of a forecast.
+
+    A reading from before the forecast is compared with its first step, as the model may have taken it for an outlier.
+    """
+    times = recent.times[np.isfinite(recent.values)][-DECISIVE_READINGS:]
+    indices = np.clip((times - forecast.points[0].at) // forecast.step_seconds, 0, len(forecast.points) - 1)
+    points = [forecast.points[int(index)] for index in indices]
+    readings = recent.readings[-DECISIVE_READINGS:]
+    is_above = readings > [point.high95 for point in points]
+    is_below = readings < [point.low95 for point in points]
+    return bool(is_above.all() or is_below.all())
 
 
 def fit_all(subjects: Sequence[Subject]) -> dict[str, MetricModel | RaftchaosError]:
@@ -93,7 +107,7 @@ def _fit(subject: Subject) -> MetricModel:
         trend=float(np.clip(fit.decomposed.components.trend[-1], *subject.descriptor.bounds)),
         history_seconds=len(series) * series.step,
         history=CompactSeries.of(series) if subject.descriptor.is_exhaustible else None,
-        baseline=subject.baseline.allowing_for(fit.forecast.seasonal_at(series.times)),
+        baseline=subject.baseline.allowing_for(fit.forecast.seasons.at(series.times)),
         proxy=subject.proxy,
         endpoints=subject.endpoints,
         horizon_seconds=horizon_seconds,

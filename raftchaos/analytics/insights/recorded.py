@@ -41,7 +41,7 @@ from raftchaos.analytics.results.recorded_metrics import (
     with_endpoint,
     with_proxy,
 )
-from raftchaos.analytics.results.views import Insight, InsightStatus, NoInsightReason
+from raftchaos.analytics.results.views import Insight, InsightStatus, Limit, NoInsightReason
 from raftchaos.analytics.series import Series
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.common import limits
@@ -224,6 +224,20 @@ class RecordedInsights:
             self._history = History.without_faults(self._affected_periods)
             self._history_key = key
         return self._history
+
+    def series_of(self, metric: str) -> RecordedSeries | None:
+        """Return the tracked series of a metric. One of traffic needs no label while there is only one proxy."""
+        sources = self.recording.traffic_sources()
+        if metric in TRAFFIC_METRICS and len(sources) == 1:
+            metric = with_proxy(metric, sources[0])
+        return self.series.get(metric)
+
+    def limits_of_resource(self, metric: str, series: Series) -> tuple[Limit, ...]:
+        """Return the limits that an insight of these readings would have, or none if the metric is no resource."""
+        if not _is_resource(metric):
+            return ()
+        objective = self.objectives.get(metric, self.objectives.get(base_name(metric)))
+        return find_baseline(describe(metric), series, objective).limits
 
     def endpoints_of(self, metric: str) -> list[str]:
         """Return the endpoints that a metric mainly concerns: those that look degraded, or else the busiest."""

@@ -14,6 +14,8 @@ from raftchaos.analytics.spec.objective import ObjectiveKind
 
 CURRENT_READINGS: Final = 5
 """The current value is the median of this many readings, so that one or two outliers do not move it."""
+DECISIVE_READINGS: Final = CURRENT_READINGS // 2 + 1
+"""This many readings at another level move the current value."""
 
 _CAPACITY_PERCENT: Final = {"cpu": 90.0, "memory": 95.0, "disk": 95.0}
 _DEGRADATION_FACTOR: Final = 2.0  # Twice as bad as usual is worth a warning.

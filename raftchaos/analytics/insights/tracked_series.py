@@ -9,10 +9,14 @@ import math
 from abc import ABC, abstractmethod
 from typing import ClassVar, Final, NamedTuple
 
-from raftchaos.analytics.insights.assessment import assess, has_left_interval
-from raftchaos.analytics.insights.metric_model import MAX_LIFETIME_SECONDS, MetricModel, Subject
+from msgspec.structs import replace
+
+from raftchaos.analytics.forecasts.path import ForecastPath
+from raftchaos.analytics.insights.assessed import Assessed, path_without_model
+from raftchaos.analytics.insights.assessment import assess
+from raftchaos.analytics.insights.metric_model import MAX_LIFETIME_SECONDS, MetricModel, Subject, has_left_interval
 from raftchaos.analytics.insights.transitions import ShortWindow
-from raftchaos.analytics.results.views import Insight, InsightStatus, NoInsightReason
+from raftchaos.analytics.results.views import Forecast, ForecastMethod, Insight, InsightStatus, Limit, NoInsightReason
 from raftchaos.analytics.series import Series
 from raftchaos.common.errors import RaftchaosError
 
@@ -61,6 +65,7 @@ class TrackedSeries(ABC):
         """Whether the model is missing, failed to refit, disagrees with the readings, or knows too few of them."""
         self.headroom = math.inf
         """The distance to the nearest limit, relative to the history's range. Small ones are fitted first."""
+        self._path: ForecastPath | None = None
         self._history_start = -math.inf
         self._outgrown_at = math.inf
         self._is_cut_short = False
@@ -117,10 +122,35 @@ class TrackedSeries(ABC):
 
     @property
     def trend_per_hour(self) -> float | None:
-        """The change per hour: the slope of a resource's projection, or else the model's drift, or else None."""
-        if self.insight is not None and self.insight.projection is not None:
-            return 3600 * self.insight.projection.per_second
+        """The slope of the insight's path, or else the model's drift, or else None."""
+        if self.insight is not None and self.insight.method is ForecastMethod.PEAKS:
+            return self.insight.trend_per_hour
         return None if self.model is None else 3600 * self.model.long_range.drift_per_second
+
+    @property
+    def limits(self) -> tuple[Limit, ...]:
+        """The limits with which the model is compared. There are none before the first fit."""
+        return () if self.model is None else self.model.baseline.limits
+
+    @property
+    def result(self) -> Assessed | None:
+        """The `assessment` with its path, or None if there is none, or if it is a warning from before a restart."""
+        insight = self.assessment
+        if insight is None:
+            return None
+        if insight.method in (ForecastMethod.LEVEL, ForecastMethod.DATE):
+            return Assessed(insight, path_without_model(insight))
+        return None if self._path is None else Assessed(insight, self._path)
+
+    def forecast(self, seconds: float) -> Forecast | None:
+        """Return the next `seconds` of the `result`, or None if there is none. This fits no model."""
+        result = self.result
+        if result is None:
+            return None
+        subject = self.subject()
+        history = subject.series if isinstance(subject, Subject) else None
+        forecast = result.forecast(seconds, None if self.model is None else self.model.forecast, history)
+        return replace(forecast, insight=self.insight)
 
     # ---- Fits
 
@@ -188,7 +218,9 @@ class TrackedSeries(ABC):
         self._had_left_forecast = has_left_forecast
         is_short = model.history_seconds < SUFFICIENT_HISTORY_SECONDS
         self._is_cut_short = is_short and model.history_seconds < self._seconds_lost_before(self._history_start)
-        return assess(model, latest.recent, latest.short_window, now, None if previous is None else previous.status)
+        previous_status = None if previous is None else previous.status
+        insight, self._path = assess(model, latest.recent, latest.short_window, now, previous_status)
+        return insight
 
     def _await_model(self) -> NoInsightReason:
         """Request the first fit if there are enough readings, and return why there is no model yet."""

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.recorded_metrics import counts_inodes, endpoint_of, format_quantity, mountpoint_of
-from raftchaos.analytics.results.views import HORIZON_SECONDS, Crossing, Insight, InsightStatus, Limit
+from raftchaos.analytics.results.views import HORIZON_SECONDS, Crossing, ForecastMethod, Insight, InsightStatus, Limit
 from raftchaos.analytics.spec.objective import ObjectiveKind
 
 _HEADLINES: Final = {
@@ -51,6 +51,7 @@ _OBJECTIVE_ADVICE: Final = {
 }
 """The advice for objectives. It suits upper and lower limits, as a query may return successes or free space."""
 _TIME_UNITS: Final = (("days", 86_400), ("hours", 3600), ("min", 60))
+_VISIBLE_HEADROOM: Final = 0.02
 _MAX_LATEST_RATIO: Final = 20  # A later end of a range is left out, as it says nothing in "in 40 min (27 to 9000)".
 
 
@@ -63,6 +64,13 @@ def with_wording(insight: Insight) -> Insight:
         summary=f"{_HEADLINES[insight.status]}: {outlook}.",
         recommendation=" ".join(_details(insight)),
     )
+
+
+def worded_for(insight: Insight, now: float) -> Insight:
+    """Return an insight whose sentences count the time to its crossing from `now`, by the clock of its node."""
+    if insight.crossing is None:
+        return insight
+    return replace(with_wording(replace(insight, made_at=now)), made_at=insight.made_at)
 
 
 def _countdown_outlook(insight: Insight) -> str:
@@ -104,6 +112,10 @@ def _comparison(insight: Insight) -> str:
     beyond = "above" if limit.side == "upper" else "below"
     cross = "exceed" if limit.side == "upper" else "fall below"
     if insight.status is InsightStatus.OK:
+        if _is_nearing(insight, limit):
+            movement = "rising" if limit.side == "upper" else "falling"
+            count, unit, _ = _in_time_unit(insight.lookahead_seconds)
+            return f"and {movement}, but is not expected to {cross} {limit_text} in the next {count} {unit}"
         if 0 < insight.lookahead_seconds < HORIZON_SECONDS:
             minutes = insight.lookahead_seconds / 60
             return f"within {limit_text}, but its history is too short to look more than {minutes:.0f} min ahead"
@@ -121,6 +133,12 @@ def _comparison(insight: Insight) -> str:
     if insight.status is InsightStatus.APPROACHING:
         return f"and will probably {cross} {limit_text} {_crossing_time(insight) or 'soon'}"
     return f"and may {cross} {limit_text}"
+
+
+def _is_nearing(insight: Insight, limit: Limit) -> bool:
+    """Return whether a metric's trend uses up a visible share of its headroom in the time that is looked ahead."""
+    change = limit.direction * insight.trend_per_hour * insight.lookahead_seconds / 3600
+    return change > _VISIBLE_HEADROOM * -limit.excess(insight.current)
 
 
 def _details(insight: Insight) -> Iterator[str]:
@@ -142,7 +160,7 @@ def _details(insight: Insight) -> Iterator[str]:
         yield f"The usual value is {quantity(insight.usual)}, and raftchaos derived the limit from it."
     if insight.status is not InsightStatus.OK and insight.endpoints and not endpoint_of(insight.metric):
         yield f"It mainly concerns {', '.join(insight.endpoints)}."
-    if not (is_distant or insight.is_unforeseen_breach or insight.is_sudden or insight.projection):
+    if not (is_distant or insight.is_unforeseen_breach or insight.is_sudden):
         yield (
             f"Expect {quantity(insight.predicted)} in {insight.horizon_seconds / 60:.0f} min "
             f"(single readings: {quantity(insight.low)} to {quantity(insight.high)})."
@@ -180,7 +198,7 @@ def _distant_time(insight: Insight) -> str | None:
     crossing = insight.crossing
     if crossing is None or crossing.expected is None:
         return None
-    if crossing.expected <= insight.due_at and not (crossing.is_exhaustion or insight.projection):
+    if crossing.expected <= insight.due_at and not (crossing.is_exhaustion or insight.method is ForecastMethod.PEAKS):
         return None
     return time_with_range(crossing, insight.made_at)
 
@@ -188,11 +206,10 @@ def _distant_time(insight: Insight) -> str | None:
 def time_with_range(crossing: Crossing, now: float) -> str:
     """Return a phrase such as `in 3 days (2 to 5)`. The range is rounded outward, and an exact time has none."""
     seconds = (crossing.earliest if crossing.expected is None else crossing.expected) - now
-    shortest_unit = _TIME_UNITS[-1]
-    if seconds < shortest_unit[1]:
+    if seconds < _TIME_UNITS[-1][1]:
         return "at any moment"
-    unit, unit_seconds = next(((name, size) for name, size in _TIME_UNITS if seconds >= 2 * size), shortest_unit)
-    time = f"in {round(seconds / unit_seconds)} {unit}"
+    count, unit, unit_seconds = _in_time_unit(seconds)
+    time = f"in {count} {unit}"
     if crossing.earliest == crossing.latest:
         return time
     earliest = math.floor(max(0.0, crossing.earliest - now) / unit_seconds)
@@ -200,3 +217,9 @@ def time_with_range(crossing: Crossing, now: float) -> str:
         return f"{time} ({earliest} at the earliest)" if earliest else f"{time} (perhaps much sooner or later)"
     latest = max(earliest + 1, math.ceil((crossing.latest - now) / unit_seconds))
     return f"{time} ({earliest} to {latest})" if earliest else f"{time} ({latest} at the latest)"
+
+
+def _in_time_unit(seconds: float) -> tuple[int, str, int]:
+    """Return a duration in the largest unit of which it has two, with the name and the seconds of that unit."""
+    unit, unit_seconds = next(((name, size) for name, size in _TIME_UNITS if seconds >= 2 * size), _TIME_UNITS[-1])
+    return round(seconds / unit_seconds), unit, unit_seconds

@@ -7,7 +7,7 @@ from typing import Final
 from raftchaos.analytics.forecasts.long_range import MAX_SECONDS_AHEAD
 from raftchaos.analytics.insights.wording import with_wording
 from raftchaos.analytics.objectives.objective_series import ObjectiveSeries
-from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, Limit, NoInsightReason
+from raftchaos.analytics.results.views import Crossing, ForecastMethod, Insight, InsightStatus, Limit, NoInsightReason
 from raftchaos.analytics.spec.objective import DAY_SECONDS
 
 _NO_DAYS_LEFT: Final = Limit(0.0, "lower", "objective")
@@ -60,5 +60,6 @@ class CountdownSeries(ObjectiveSeries):
             limit=_NO_DAYS_LEFT,
             crossing=Crossing(earliest=date, expected=date, latest=date) if is_ahead else None,
             is_countdown=True,
+            method=ForecastMethod.DATE,
         )
         return with_wording(insight)

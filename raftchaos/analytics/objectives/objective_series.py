@@ -15,8 +15,9 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.anomalies.monitor import SeriesMonitor
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
-from raftchaos.analytics.insights.assessment import assess_without_model, has_left_interval
-from raftchaos.analytics.insights.metric_model import MAX_LIFETIME_SECONDS, MetricModel, Subject
+from raftchaos.analytics.insights.assessed import Assessed
+from raftchaos.analytics.insights.assessment import assess_without_model
+from raftchaos.analytics.insights.metric_model import MAX_LIFETIME_SECONDS, MetricModel, Subject, has_left_interval
 from raftchaos.analytics.insights.thresholds import baseline_with_limits
 from raftchaos.analytics.insights.tracked_series import RECENT_READINGS, LatestReadings, Pace, TrackedSeries
 from raftchaos.analytics.insights.transitions import DECISIVE_SHORT_READINGS, ShortWindow
@@ -189,7 +190,7 @@ class ObjectiveSeries(TrackedSeries):
             fitted_at=self.fitted_at,
             components=None if self.model is None else self.model.components_at(self.readings.newest_at, current),
             trend_per_hour=self.trend_per_hour,
-            outlook=() if self.model is None else _outlook(self.model, insight, now),
+            outlook=_outlook(self.result, now),
             anomaly_severity=max(severities, default=0.0),
         )
 
@@ -298,18 +299,16 @@ class ObjectiveSeries(TrackedSeries):
             }
 
 
-def _outlook(model: MetricModel, insight: Insight | None, now: float) -> tuple[OutlookPoint, ...]:
-    """Return points of the insight's projection, which agree with its time, or else those of the model."""
-    projection = None if insight is None else insight.projection
-    points = []
-    for seconds in OUTLOOK_SECONDS:
-        if projection is not None and now + seconds <= projection.end_at:
-            prediction = projection.at(now + seconds)
-            points.append(OutlookPoint(seconds, prediction.value, prediction.low, prediction.high))
-        elif projection is None and now + seconds <= model.long_range.end:
-            value, low, high = np.clip(model.long_range.at(now + seconds), *model.descriptor.bounds).tolist()
-            points.append(OutlookPoint(seconds, value, low, high))
-    return tuple(points)
+def _outlook(result: Assessed | None, now: float) -> tuple[OutlookPoint, ...]:
+    """Return the points of a result's path at the usual distances, as far as it reaches."""
+    if result is None:
+        return ()
+    predictions = {seconds: result.path.at(now + seconds) for seconds in OUTLOOK_SECONDS}
+    return tuple(
+        OutlookPoint(seconds, prediction.value, prediction.low, prediction.high)
+        for seconds, prediction in predictions.items()
+        if prediction.at <= result.path.end
+    )
 
 
 def _precise_start(incident: Anomaly, recent: Series) -> float | None:

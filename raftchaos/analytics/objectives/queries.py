@@ -61,6 +61,10 @@ class ObjectiveQueries:
         )
         return partial(decompose_metric, tracked.descriptor(), series, raw, periods, faults)
 
+    def current_forecast(self, metric: str, horizon: int) -> Forecast | None:
+        """Return the next `horizon` minutes of the path behind a series' insight, or None if it has none."""
+        return self._find(metric).forecast(horizon * MINUTE)
+
     def plan_forecast(
         self,
         metric: str,
@@ -74,7 +78,7 @@ class ObjectiveQueries:
         """Return a function that forecasts the `horizon` minutes after `end`."""
         tracked = self._find(metric)
         series = self._fault_free(tracked, start, end, step)
-        return partial(forecast_metric, tracked.descriptor(), series, end, horizon * MINUTE, periods)
+        return partial(forecast_metric, tracked.descriptor(), series, end, horizon * MINUTE, periods, tracked.limits)
 
     def _find(self, metric: str) -> ObjectiveSeries:
         by_name = {series.metric: series for series in self._objective.active_series}

@@ -32,7 +32,7 @@ _SELECTOR: Final = re.compile(rf"[\w-]+(\{{ *({_LABEL.pattern}[ ,]*)*\}})?")
 
 
 class OutlookPoint(ApiObject, frozen=True):
-    """The forecast for one time, with its 95% prediction interval or the band of its projection."""
+    """The forecast for one time, with its 95% range."""
 
     seconds_ahead: int
     value: float
@@ -59,7 +59,7 @@ class SeriesAnalysis(ApiObject, frozen=True, kw_only=True):
     components: LatestComponents | None = None
     """The decomposition of the newest reading."""
     trend_per_hour: float | None = None
-    """The slope of the insight's projection, or else of the trend.
+    """The slope of the peaks of a resource that runs out, or else of the trend.
 
     With three days of history, the latter is 0 unless it has improved the forecasts of the past.
     """

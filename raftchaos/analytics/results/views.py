@@ -254,7 +254,7 @@ class ForecastPoint(ApiObject, frozen=True):
 
 
 class Forecast(ApiObject, frozen=True):
-    """The predicted values of a metric, each with its 80% and 95% prediction intervals."""
+    """The path of a metric with its 80% and 95% ranges, and the insight that has its limit and its crossing."""
 
     metric: str
     step_seconds: float
@@ -270,32 +270,32 @@ class Forecast(ApiObject, frozen=True):
     """The candidate models that could not be fitted, each with the reason."""
     unit: str = ""
     """The unit of the values, as in `Decomposition`."""
+    insight: Insight | None = None
+    """The insight that was read from this path, and that alerts follow.
 
-    def crossing(self, limit: Limit) -> ForecastCrossing:
-        """Return when the forecast reaches a limit."""
-        excesses = {
-            point.at: sorted(map(limit.excess, (point.low95, point.value, point.high95))) for point in self.points
-        }
-
-        def first_time(position: int) -> float | None:
-            return next((time for time, ascending in excesses.items() if ascending[position] >= 0), None)
-
-        return ForecastCrossing(limit=limit.value, earliest=first_time(2), expected=first_time(1), latest=first_time(0))
-
-
-class ForecastCrossing(ApiObject, frozen=True):
-    """When a part of a forecast's 95% interval, its median and all of the interval first reach a limit, if they do."""
-
-    limit: float
-    earliest: float | None
-    expected: float | None
-    latest: float | None
+    It is null for a metric without an insight, and if the request chose a range, a step or seasons.
+    """
 
 
 class ForecastResponse(AnalyticsResponse, frozen=True, kw_only=True):
     """The forecast of a metric."""
 
     forecast: Forecast
+
+
+class ForecastMethod(StrEnum):
+    """The source of an insight's path."""
+
+    MODEL = "model"
+    """Seasonal decomposition and ARIMA."""
+    REGIME = "regime"
+    """The course of the latest readings, which the model has not learned yet. The model continues it."""
+    PEAKS = "peaks"
+    """The trend of the peaks of a resource that runs out."""
+    LEVEL = "level"
+    """The level of the newest readings, just after a sudden change."""
+    DATE = "date"
+    """The days until a known date."""
 
 
 class InsightStatus(StrEnum):
@@ -346,9 +346,14 @@ class Limit(ApiObject, frozen=True):
     side: Literal["upper", "lower"]
     source: Literal["objective", "history", "default"]
 
+    @property
+    def direction(self) -> int:
+        """1 if a rise leads toward the limit, and -1 if a fall does."""
+        return 1 if self.side == "upper" else -1
+
     def excess(self, value: float) -> float:
         """Return how far `value` is beyond the limit. The result is negative within the limit."""
-        return value - self.value if self.side == "upper" else self.value - value
+        return self.direction * (value - self.value)
 
 
 class Crossing(ApiObject, frozen=True):
@@ -364,35 +369,12 @@ class Crossing(ApiObject, frozen=True):
 
 
 class Prediction(ApiObject, frozen=True):
-    """The predicted value of a metric at one time, with its 95% prediction interval or the band of its projection."""
+    """The predicted value of a metric at one time, with its 95% range."""
 
     at: float
     value: float
     low: float
     high: float
-
-
-class Projection(ApiObject, frozen=True, kw_only=True):
-    """Three straight lines from a resource's latest reading, which reach `level` at the three times of its crossing."""
-
-    start_at: float
-    start_value: float
-    end_at: float
-    level: float
-    """The value at which the resource runs out."""
-    per_second: float = 0.0
-    """The slope of the line to the expected time. All slopes are 0 if no crossing is expected."""
-    low_per_second: float = 0.0
-    high_per_second: float = 0.0
-
-    def at(self, time: float) -> Prediction:
-        """Return the values of the lines at a time. They end at `level`."""
-        lowest, highest = sorted((self.start_value, self.level))
-        value, low, high = (
-            min(highest, max(lowest, self.start_value + slope * (time - self.start_at)))
-            for slope in (self.per_second, self.low_per_second, self.high_per_second)
-        )
-        return Prediction(at=time, value=value, low=low, high=high)
 
 
 class Insight(ApiObject, frozen=True):
@@ -440,7 +422,8 @@ class Insight(ApiObject, frozen=True):
     is_sudden: bool = False
     """Whether the metric has just crossed its limit, in either direction, or is beyond it and has no model.
 
-    `current` and `predicted` are then the mean of its newest readings, and `low` and `high` their range.
+    `current` is then the mean of its newest readings. With the method `level`, so is `predicted`, and `low` and `high`
+    are their range.
     """
     summary: str = ""
     """One line with the urgency, the current value and the limit."""
@@ -460,11 +443,10 @@ class Insight(ApiObject, frozen=True):
     """How far ahead a crossing was looked for. This grows with the history, up to 30 days."""
     long_range: Prediction | None = None
     """The prediction for the expected crossing, or else for the end of that time, if there is one."""
-    projection: Projection | None = None
-    """The expected course of a resource, which charts show in place of the model's forecast.
-
-    A resource has one if it has a crossing, or if only its model, which expects no clean-ups, has one.
-    """
+    method: ForecastMethod = ForecastMethod.MODEL
+    """The source of the path from which all predictions and the crossing are read. `Forecast` has that path."""
+    trend_per_hour: float = 0.0
+    """The slope of the path without its seasons, or 0 if it has none."""
 
     @property
     def is_alerting(self) -> bool:

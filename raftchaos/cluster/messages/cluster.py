@@ -139,6 +139,8 @@ class ClusterStatus(ApiResponse, frozen=True):
     """For the other nodes, the metrics of the memory, disks and inodes that could run out without a warning."""
     next_limits: tuple[NextLimit, ...] = ()
     """The five resources of hosts and objectives that will run out first, and then the first of each other node."""
+    next_limits_note: str | None = None
+    """What `nextLimits` leaves out, in plain words. It is never missing if that list is empty."""
     unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()
     """The faults that may be active on any node, including removed ones. The field is omitted if there are none."""
     incompatible_voters: tuple[str, ...] = ()

@@ -13,7 +13,7 @@ from raftchaos.analytics.results.analyst_report import AnalystReport, LatestComp
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis
 from raftchaos.analytics.results.recorded_metrics import base_name
-from raftchaos.analytics.results.views import Insight, NoInsightReason, Prediction
+from raftchaos.analytics.results.views import ForecastMethod, Insight, NoInsightReason, Prediction
 from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.monitoring.metrics.catalog.analytics import SERIES_METRICS, WarningLevel
 from raftchaos.monitoring.metrics.families import Family, Sample, by_label, family
@@ -114,8 +114,8 @@ def _insight_values(insight: Insight, now: float) -> Iterator[_Value]:
 
 
 def _exported_prediction(insight: Insight) -> Prediction:
-    """Return the long-range prediction of a projection, distant crossing, disk or objective, or else the short one."""
-    if insight.long_range is not None and insight.projection is not None:
+    """Return the long-range prediction of a depletion, distant crossing, disk or objective, or else the short one."""
+    if insight.long_range is not None and insight.method is ForecastMethod.PEAKS:
         return insight.long_range
     if insight.long_range is not None and not insight.is_imminent:
         expects_crossing = insight.seconds_to_limit(insight.made_at) is not None

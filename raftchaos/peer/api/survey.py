@@ -14,7 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.analytics.health import SATURATED_SHARE
-from raftchaos.analytics.insights.wording import with_wording
+from raftchaos.analytics.insights.wording import worded_for
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
 from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT, base_name
 from raftchaos.analytics.results.views import (
@@ -123,13 +123,6 @@ def _objective_urgency(summary: ObjectiveSummary) -> tuple[bool, bool, float, st
 
 def _urgency(status: InsightStatus, seconds_to_limit: float | None) -> tuple[int, float]:
     return list(InsightStatus).index(status), seconds_to_limit or 0.0
-
-
-def worded_for(insight: Insight, now: float) -> Insight:
-    """Return an insight whose sentences count the time to its crossing from `now`, by the clock of its node."""
-    if insight.crossing is None:
-        return insight
-    return replace(with_wording(replace(insight, made_at=now)), made_at=insight.made_at)
 
 
 def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight] | None = None) -> NodeWarnings:

@@ -9,6 +9,8 @@ import functools
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TypedDict
 
+from msgspec.structs import replace
+
 from raftchaos._version import VERSION
 from raftchaos.analytics.health import MIN_HEALTHY_SCORE, SATURATED_SHARE
 from raftchaos.analytics.results.recorded_metrics import metric_label
@@ -16,6 +18,7 @@ from raftchaos.analytics.results.views import UncheckedCause
 from raftchaos.cluster.messages.autopilot import AutopilotView, MemberChangeView
 from raftchaos.cluster.messages.cluster import ClusterStatus, HaltView, NodeCounts, NodeView, NotificationCounts
 from raftchaos.cluster.messages.faults import FaultTypeView, ProxyView
+from raftchaos.cluster.next_limits import next_limits_note
 from raftchaos.cluster.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.cluster.replicated_log import ReplicaStatus
 from raftchaos.cluster.state_machine.state import ClusterState
@@ -66,7 +69,7 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         unsafe_reasons.append("another cluster takes this peer for one of its members")
     if services.state_difference is not None:
         unsafe_reasons.append(f"the replicated state differs at {format_names(services.state_difference.nodes)}")
-    return ClusterStatus(
+    status = ClusterStatus(
         name=services.name,
         version=VERSION,
         cluster=services.cluster,
@@ -119,6 +122,7 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         },
         **envelope_fields,
     )
+    return replace(status, next_limits_note=next_limits_note(status))
 
 
 def _unsafe_reasons(

@@ -46,7 +46,7 @@ async def test_a_warning_leads_to_the_charts_of_its_series(
     await browser.sees("No anomalies were found")
     await browser.until("document.querySelector('.trend')?.innerText.includes('increasing')", TIMEOUT_SECONDS)
     forecast = "parseFloat(document.querySelector('.forecast .key.p99 b')?.innerText)"
-    await browser.sees("The dashed line marks the expected time")
+    await browser.sees("by the trend of the peaks")
     await browser.until("document.querySelectorAll('.decomposition canvas').length >= 2")
 
     await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")

@@ -13,7 +13,7 @@ from raftchaos.analytics.forecasts.decomposition import decompose
 from raftchaos.analytics.forecasts.long_range import LongRangeForecast, fit_long_range
 from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.results import to_forecast
-from raftchaos.analytics.results.views import Limit
+from raftchaos.analytics.results.views import Crossing, Limit
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.trend import find_trend
 from tests.support.analytics.autoregressive_series import ar1
@@ -38,8 +38,8 @@ def long_range(values: Floats, step: float = 300) -> LongRangeForecast:
 
 
 def days_left(forecast: LongRangeForecast, limit: Limit = FULL) -> float | None:
-    time_to_limit = forecast.time_to_limit(limit, now=0)
-    return None if time_to_limit is None else time_to_limit.expected / DAY
+    crossing = forecast.path.crossing(limit)
+    return None if crossing is None or crossing.expected is None else crossing.expected / DAY
 
 
 def during(first_day: float, last_day: float) -> Floats:
@@ -78,14 +78,14 @@ def test_only_the_seasons_that_a_series_has_are_forecast(signal: Floats, periods
 def test_a_season_keeps_its_phase_across_gaps() -> None:
     values = with_gap(with_gap(10 * DAILY + 0.1 * NOISE, -6, -3.5), -0.3, 0)
     forecast = long_range(values)
-    assert forecast.start == 0
-    assert forecast.at(DAY / 4).value == pytest.approx(10, abs=0.5)
-    assert forecast.seasonal_at(DAY * DAYS) == pytest.approx(10 * DAILY, abs=0.5)
+    assert forecast.path.times[0] == 0
+    assert forecast.path.at(DAY / 4).value == pytest.approx(10, abs=0.5)
+    assert forecast.seasons.at(DAY * DAYS) == pytest.approx(10 * DAILY, abs=0.5)
 
 
 def test_a_constant_is_continued_exactly() -> None:
     forecast = long_range(np.full(len(DAYS), 0.1))
-    assert forecast.at(forecast.end) == (0.1, 0.1, 0.1)
+    assert (forecast.path.quantiles == 0.1).all()
 
 
 @pytest.mark.simulation
@@ -143,20 +143,20 @@ def test_the_time_to_a_limit_does_not_depend_on_the_step(step: float) -> None:
 
 def test_the_time_to_a_limit_has_a_range_and_counts_from_now() -> None:
     forecast = long_range(GROWING + 0.05 * (np.cumsum(NOISE) - NOISE.sum()))
-    today = forecast.time_to_limit(FULL, now=0)
+    today = forecast.path.crossing(FULL)
     assert today is not None
+    assert today.expected is not None
     assert today.latest is not None
     assert 2 * DAY < today.earliest < today.expected < today.latest < 5 * DAY
-    assert forecast.time_to_limit(FULL, now=DAY) == pytest.approx(np.array(today) - DAY)
-    assert forecast.time_to_limit(FULL, now=10 * DAY) == (0, 0, 0)
-    assert forecast.time_to_limit(FULL, now=31 * DAY) is None
+    assert forecast.path.between(DAY, 30 * DAY).crossing(FULL) == today
+    assert forecast.path.between(10 * DAY, 30 * DAY).crossing(FULL) == Crossing(10 * DAY, 10 * DAY, 10 * DAY)
 
 
 @pytest.mark.simulation
 @pytest.mark.parametrize(("history_days", "days_ahead"), [(0.25, 0.25), (5, 11), (14, 30)])
 def test_a_small_forecast_reaches_as_far_as_its_history_supports(history_days: float, days_ahead: float) -> None:
     forecast = long_range((GROWING + DAILY)[-history_days <= DAYS])
-    assert forecast.end / DAY == pytest.approx(days_ahead, abs=0.01)
+    assert forecast.path.end / DAY == pytest.approx(days_ahead, abs=0.01)
     assert len(pickle.dumps(forecast)) < 40_000
 
 

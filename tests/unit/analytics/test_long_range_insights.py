@@ -74,17 +74,6 @@ def test_a_disk_that_fills_in_days_alerts_but_is_not_imminent(warning: Insight) 
     assert f"`du -xh -d1 {MOUNTPOINT}`" in warning.recommendation
 
 
-def test_the_lines_of_a_projection_reach_the_limit_at_the_times_of_the_crossing(warning: Insight) -> None:
-    projection = warning.projection
-    crossing = warning.crossing
-    assert projection is not None
-    assert crossing is not None
-    for line, time in (("high", crossing.earliest), ("value", crossing.expected), ("low", crossing.latest)):
-        assert time is not None
-        assert getattr(projection.at(time), line) == pytest.approx(100)
-        assert getattr(projection.at(time - HOUR), line) < 100
-
-
 @pytest.mark.parametrize(
     ("earliest", "expected", "latest", "text"),
     [
@@ -125,10 +114,11 @@ def test_a_cleaned_disk_alerts_only_above_the_level_of_its_clean_ups(days: int, 
     def percent_at(day: float) -> float:
         return 40 + 9 * (day - max(cleanup for cleanup in (0, 2.3, 6.1, 9.2) if cleanup <= day))
 
-    (insight,) = disk_engine(days, percent_at).generate_insights()
+    engine = disk_engine(days, percent_at)
+    (insight,) = engine.generate_insights()
     assert insight.status is (InsightStatus.APPROACHING if is_alerting else InsightStatus.OK)
-    assert insight.projection is not None, "the forecast of the model expects no clean-up"
-    assert insight.projection.at(insight.made_at + 30 * DAY).value == (100 if is_alerting else insight.current)
+    highest = max(point.value for point in engine.forecast(insight.metric, 30 * 1440).points)
+    assert highest == 100 if is_alerting else highest < 90
 
 
 @pytest.mark.simulation
@@ -162,7 +152,7 @@ def status_after_a_week(
     def latest(seconds: int) -> Series:
         return series.between(series.end - seconds, series.end)
 
-    return assess(model, latest(6 * HOUR), ShortWindow(descriptor, latest, 300), series.end, previous).status
+    return assess(model, latest(6 * HOUR), ShortWindow(descriptor, latest, 300), series.end, previous).insight.status
 
 
 @pytest.mark.parametrize("kind", [ObjectiveKind.SATURATION, ObjectiveKind.TRAFFIC])

@@ -12,6 +12,7 @@ import msgspec
 from aiohttp import web
 
 from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS
+from raftchaos.analytics.insights.wording import worded_for
 from raftchaos.analytics.results.recorded_metrics import base_name
 from raftchaos.analytics.results.views import Anomalies, HealthResponse, Insights
 from raftchaos.common import limits
@@ -20,7 +21,7 @@ from raftchaos.peer.api.context import Context, compute_view, json_response, rea
 from raftchaos.peer.api.fault_periods import fault_period, other_fault_periods
 from raftchaos.peer.api.objective_anomalies import with_objective_anomalies
 from raftchaos.peer.api.requests import int_parameter
-from raftchaos.peer.api.survey import Survey, own_warnings, survey_nodes, worded_for
+from raftchaos.peer.api.survey import Survey, own_warnings, survey_nodes
 from raftchaos.peer.api.task_views import find_task
 
 MAX_SEASONS: Final = 4
@@ -90,12 +91,16 @@ async def decomposition(context: Context, request: web.Request) -> web.StreamRes
 
 
 async def forecast(context: Context, request: web.Request) -> web.StreamResponse:
-    """Forecast a metric for the next `horizon` minutes."""
+    """Return the path of a metric for the next `horizon` minutes, with the insight that was read from it.
+    With a range, a step or seasons, or for a metric without an insight, a model is fitted for the request.
+    """
     is_objective = _is_objective(context, request.match_info["metric"])
     default_minutes = _DEFAULT_OBJECTIVE_HORIZON_MINUTES if is_objective else _DEFAULT_HORIZON_MINUTES
     horizon = int_parameter(request, "horizon", default_minutes, minimum=1, maximum=limits.MAX_FORECAST_MINUTES)
     fields = _history_parameters(context, request, limits.DECOMPOSITION_SECONDS)
-    return await _query_analyst(context, "forecast", horizon=horizon, **fields)
+    has_own_history = any(request.query.get(key) for key in ("start", "end")) or fields["step"] or fields["periods"]
+    query_name = "forecast" if has_own_history else "currentForecast"
+    return await _query_analyst(context, query_name, horizon=horizon, **fields)
 
 
 async def insights(context: Context, request: web.Request) -> web.StreamResponse:

@@ -12,7 +12,6 @@ import {
   formatQuantity,
   formatRelativeTime,
 } from "./format.js";
-import { projectedValues } from "./next-limits.jsx";
 import { InsightLine, objectiveOf } from "./warnings.jsx";
 
 export const POLLED = { seconds: 10, events: false };
@@ -64,22 +63,15 @@ function AnalyticsCard({ name, node, children }) {
   );
 }
 
-/** Return the value and the bounds at the time `dueAt`. Those of a projection agree with the time to the limit. */
-const shortForecast = ({ projection, dueAt, predicted, low, high }) =>
-  projection ? projectedValues(projection, dueAt) : [predicted, low, high];
-
-function formatRange(insight) {
-  const [, low, high] = shortForecast(insight).map((value) => formatQuantity(value, insight.unit));
-  if (insight.projection && !insight.crossing) return "–";
-  return `${low} to ${high} (${insight.projection ? 80 : 95} % range)`;
-}
+const formatRange = ({ low, high, unit }) =>
+  `${formatQuantity(low, unit)} to ${formatQuantity(high, unit)} (95 % range)`;
 
 const insightColumns = (labels, nowMs) => [
   ["Metric", ({ metric }) => formatMetric(metric, labels)],
   ["Status", (insight) => <InsightBadge insight={insight} />],
   ["Time to the limit", (insight) => formatTimeToLimit(insight, nowMs)],
   ["Observed", ({ current, unit }) => formatQuantity(current, unit)],
-  ["Forecast", (insight) => formatQuantity(shortForecast(insight)[0], insight.unit)],
+  ["Forecast", ({ predicted, unit }) => formatQuantity(predicted, unit)],
   ["Interval", formatRange],
   ["Forecast time", ({ dueAt }) => <RelativeTime ms={dueAt * 1000} />],
   ["Limit", formatLimit],

@@ -5,7 +5,7 @@ import { Chart, Legend } from "./chart.jsx";
 import { ApiMessage, Card, Loading, ProblemAlert } from "./components.jsx";
 import { formatDate, formatDuration, formatQuantity } from "./format.js";
 import { useQuery } from "./live.js";
-import { ProjectionChart, isProjected } from "./next-limits.jsx";
+import { crossedLevel } from "./next-limits.jsx";
 
 // Each refresh makes the peer fit models.
 export const EVERY_MINUTE = { seconds: 60, events: false };
@@ -22,24 +22,18 @@ export function MetricCharts({ node, metric, insight, children }) {
     <>
       <div class="inline choices">
         {children}
-        {!isProjected(insight) && (
-          <Dropdown
-            label="Horizon"
-            value={horizonMinutes}
-            options={HORIZONS_MINUTES}
-            formatOption={(minutes) => formatDuration(minutes * 60)}
-            onChange={(minutes) => setHorizon(Number(minutes))}
-          />
-        )}
+        <Dropdown
+          label="Horizon"
+          value={horizonMinutes}
+          options={HORIZONS_MINUTES}
+          formatOption={(minutes) => formatDuration(minutes * 60)}
+          onChange={(minutes) => setHorizon(Number(minutes))}
+        />
       </div>
       {/* The first insight shows that there are readings now, so the cards ask again. */}
       <div class="columns halves" key={`${node} ${metric} ${Boolean(insight)}`}>
         <Decomposition node={node} metric={metric} />
-        {isProjected(insight) ? (
-          <TimeToLimit node={node} insight={insight} />
-        ) : (
-          <Forecast node={node} metric={metric} insight={insight} horizonMinutes={horizonMinutes} />
-        )}
+        <Forecast node={node} metric={metric} horizonMinutes={horizonMinutes} />
       </div>
     </>
   );
@@ -153,30 +147,18 @@ const Outlook = ({ insight }) => (
   </p>
 );
 
-/** The projection of a resource. The chart of its model could contradict the time beside it. */
-const TimeToLimit = ({ node, insight }) => (
-  <Card title="Forecast" class="forecast">
-    <Outlook insight={insight} />
-    <ProjectionChart node={node} insight={insight} height={280} />
-    <p class="soft hint">
-      {insight.crossing
-        ? "The dashed line marks the expected time. The band reaches the limit within that time's 80 % range."
-        : "It is not expected to run out, so only its present level is drawn."}
-    </p>
-  </Card>
-);
-
-function Forecast({ node, metric, insight, horizonMinutes }) {
+/** The sentence, the path and the limit all come from one response, so they cannot disagree. */
+function Forecast({ node, metric, horizonMinutes }) {
   const forecastPath = encodePath`/analytics/forecasts/${metric}?node=${node}&horizon=${horizonMinutes}`;
   const { data, problem } = useQuery(forecastPath, EVERY_MINUTE);
   const history = useDecomposition(node, metric).data?.decomposition;
   const [cursorIndex, setCursorIndex] = useState(null);
-  // A distant limit would flatten the lines.
-  const limit = insight?.status === "ok" ? null : (insight?.limit?.value ?? null);
+  const insight = data?.forecast.insight;
+  const limit = drawnLimit(insight);
   const chart = useMemo(() => data && forecastChart(data.forecast.points, history, limit), [data, history, limit]);
   if (!data) return <Unavailable title="Forecast" problem={problem} />;
   const { times, lines } = chart;
-  const { unit } = data.forecast;
+  const { unit, points, stepSeconds } = data.forecast;
   const faultPeriods = history?.faultPeriods?.filter(([, end]) => end > times[0]) ?? [];
   const index = Math.min(cursorIndex ?? Infinity, times.length - 1);
   const [observed, value, low80, high80, low95, high95] = lines.map(([, , values]) => values[index]);
@@ -213,12 +195,18 @@ function Forecast({ node, metric, insight, horizonMinutes }) {
         />
       </div>
       <p class="soft hint">
-        The next {formatDuration(horizonMinutes * 60)} without faults, by {data.forecast.model}.{" "}
+        The next {formatDuration(points.length * stepSeconds)} without faults, by {data.forecast.model}.{" "}
         {data.forecast.notes?.join(" ")}
         {proxyNote(metric, data.forecast)}
       </p>
     </Card>
   );
+}
+
+/** Return the level to draw as the limit, or null. One that is far from a steady metric would flatten its lines. */
+function drawnLimit(insight) {
+  if (!insight?.limit || (insight.status === "ok" && !insight.objective && !insight.trendPerHour)) return null;
+  return crossedLevel(insight);
 }
 
 /** The upper and the lower line of each interval, as indexes into the lines of `forecastChart`. */

@@ -44,19 +44,15 @@ export function NextLimits({ status: { nextLimits = [] } }) {
   );
 }
 
-/** Return whether an insight's course is given by straight lines instead of a model: a projection, or a date. */
-export const isProjected = (insight) =>
-  Boolean(
-    insight?.projection ||
-    (insight?.crossing && insight.crossing.earliest === insight.crossing.latest && insight.kind === "saturation"),
-  );
+/** Return the level that an insight's crossing is about: its limit, or 100 % for a resource that will be full. */
+export const crossedLevel = ({ crossing, limit }) => (crossing?.isExhaustion ? 100 : limit.value);
 
 /** The history of a resource, and the lines that reach its limit at the times of the insight's crossing. */
-export function ProjectionChart({ node, insight, height }) {
+function ProjectionChart({ node, insight }) {
   const { crossing, limit, madeAt, metric, label, unit } = insight;
   const projection = projectionOf(insight);
   const { startAt } = projection;
-  const endAt = crossing ? startAt + FUTURE_FACTOR * Math.max(1, crossing.expected - startAt) : projection.endAt;
+  const endAt = startAt + FUTURE_FACTOR * Math.max(1, crossing.expected - startAt);
   const period = HISTORIES.find(({ seconds }) => seconds >= endAt - startAt) ?? HISTORIES.at(-1);
   const history = useHistory(node, metric, madeAt, period);
   const [cursorIndex, setCursorIndex] = useState(null);
@@ -86,7 +82,6 @@ export function ProjectionChart({ node, insight, height }) {
         shadedSpans={[]}
         markerTime={crossing?.expected}
         unit={unit}
-        height={height}
         showTimeAxis
         fitToValues
         cursorIndex={cursorIndex}
@@ -97,14 +92,15 @@ export function ProjectionChart({ node, insight, height }) {
   );
 }
 
-/** Return the projection of an insight. One for a date, or from a model, gets lines to the times of its crossing. */
-function projectionOf({ projection, madeAt, current, limit, crossing }) {
-  if (projection) return projection;
-  const slopeTo = (time) => (time == null ? 0 : (limit.value - current) / Math.max(1, time - madeAt));
+/** Return the straight lines from an insight's present value to the three times of its crossing. */
+function projectionOf(insight) {
+  const { madeAt, current, crossing } = insight;
+  const level = crossedLevel(insight);
+  const slopeTo = (time) => (time == null ? 0 : (level - current) / Math.max(1, time - madeAt));
   return {
     startAt: madeAt,
     startValue: current,
-    level: limit.value,
+    level,
     perSecond: slopeTo(crossing.expected),
     lowPerSecond: slopeTo(crossing.latest),
     highPerSecond: slopeTo(crossing.earliest),
@@ -112,10 +108,7 @@ function projectionOf({ projection, madeAt, current, limit, crossing }) {
 }
 
 /** Return the value, the lower and the upper bound of a projection at a time. Its lines end at its level. */
-export function projectedValues(
-  { startAt, startValue, level, perSecond = 0, lowPerSecond = 0, highPerSecond = 0 },
-  time,
-) {
+function projectedValues({ startAt, startValue, level, perSecond, lowPerSecond, highPerSecond }, time) {
   const stopAtLevel = startValue <= level ? Math.min : Math.max;
   const slopes = [perSecond, Math.min(lowPerSecond, highPerSecond), Math.max(lowPerSecond, highPerSecond)];
   return slopes.map((slope) => stopAtLevel(level, startValue + slope * (time - startAt)));

@@ -1,0 +1,114 @@
+"""Draws the path of a resource that runs out, so that it reaches its limit exactly at the estimated times."""
+
+from __future__ import annotations
+
+from statistics import NormalDist
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from raftchaos.analytics.forecasts.blocks import DAY
+from raftchaos.analytics.forecasts.depletion import MIN_RISE, NoEstimate, TimeLeft, estimate_time_left
+from raftchaos.analytics.forecasts.long_range import MAX_SECONDS_AHEAD, Seasons
+from raftchaos.analytics.forecasts.path import MEDIAN, ForecastPath
+from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
+from raftchaos.analytics.results.views import Crossing, Limit
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
+
+_HISTORY_SECONDS: Final = 15 * DAY  # The estimate was calibrated with this much, which is what a peer keeps.
+_Z_SCORES: Final = np.array([NormalDist().inv_cdf(share) for share in (0.025, 0.1, 0.5, 0.9, 0.975)])
+
+
+class Readings(NamedTuple):
+    """Values with NaN for gaps, at ascending times whose spacing may vary. The last one is no gap."""
+
+    times: Floats
+    values: Floats
+
+
+class Depletion(NamedTuple):
+    """The estimate of when a resource runs out, which counts from the last of its `readings`."""
+
+    readings: Readings
+    limit: Limit
+    time_left: TimeLeft
+
+    @property
+    def crossing(self) -> Crossing:
+        """The times of the estimate, in seconds since the epoch."""
+        earliest, expected, latest = (float(self.readings.times[-1]) + seconds for seconds in self.time_left)
+        is_exhaustion = _level_of_exhaustion(self.limit) != self.limit.value
+        return Crossing(earliest=earliest, expected=expected, latest=latest, is_exhaustion=is_exhaustion)
+
+    def per_second(self, seasons: Seasons) -> float:
+        """Return the slope of the line through the expected peaks."""
+        room = self._room - float(self._depths(seasons, self.readings.times[-1:])[0])
+        return self.limit.direction * room / self.time_left.expected
+
+    def path(self, seasons: Seasons, times: Floats) -> ForecastPath:
+        """Return the path from the last reading until the crossing's range has ended, or `times` have.
+
+        Each quantile has a straight line through its peaks. The seasons hang below that line, and fade in its last
+        cycle. They are drawn at `times`.
+        """
+        start = float(self.readings.times[-1])
+        earliest, expected, latest = self.time_left
+        # The logarithm of the time is taken to be normal on each side, which gives the 95 % range.
+        spreads = np.array([latest, latest, expected, earliest, earliest]) / expected
+        durations = (expected * spreads ** np.abs(_Z_SCORES / _Z_SCORES[MEDIAN + 1]))[:, np.newaxis]
+        knots = start + np.array([0.0, durations.min(), *self.time_left])
+        times = np.union1d(times[times > start], knots)
+
+        depths = self._depths(seasons, times)
+        room_of_peaks = self._room - depths[0]
+        noise = MAD_TO_SIGMA * np.median(np.abs(np.diff(self.readings.values[np.isfinite(self.readings.values)])))
+        noise_margins = np.minimum(noise * _Z_SCORES, room_of_peaks / 2)[:, np.newaxis]
+        seconds_left = durations - (times - start)
+        fading_seconds = np.minimum(durations, seasons.longest_seconds or np.inf)
+        rooms = room_of_peaks * seconds_left / durations
+        rooms += depths * np.clip(seconds_left / fading_seconds, 0, 1)
+        rooms -= noise_margins * np.clip(seconds_left / durations, 0, 1)
+        rooms[MEDIAN:] = np.minimum.accumulate(rooms[MEDIAN:])
+        rooms[MEDIAN::-1] = np.maximum.accumulate(rooms[MEDIAN::-1])
+        values = _level_of_exhaustion(self.limit) - self.limit.direction * rooms
+        return ForecastPath(times, values[:: self.limit.direction])
+
+    @property
+    def _room(self) -> float:
+        """The distance of the last reading from the level at which the resource runs out."""
+        return self.limit.direction * (_level_of_exhaustion(self.limit) - float(self.readings.values[-1]))
+
+    def _depths(self, seasons: Seasons, times: Floats) -> Floats:
+        """Return how far the seasons are from their peak at `times`, of which the first is that of the last reading.
+
+        The seasons are left out if less than a cycle is left, or if their peak contradicts the estimate.
+        """
+        cycle = times[0] + np.arange(0.0, seasons.longest_seconds + seasons.step, seasons.step)
+        peak = (self.limit.direction * seasons.at(cycle)).max()
+        depths = np.maximum(0, peak - self.limit.direction * seasons.at(times))
+        is_drawn = seasons.longest_seconds < self.time_left.expected and depths[0] < self._room
+        return np.asarray(depths) if is_drawn else np.zeros(len(times))
+
+
+def find_depletion(readings: Readings, limit: Limit, min_rise: float = MIN_RISE) -> Depletion | NoEstimate:
+    """Return when a resource reaches a limit, if that is within `MAX_SECONDS_AHEAD`. See `estimate_time_left`."""
+    is_recent = readings.times >= readings.times[-1] - _HISTORY_SECONDS
+    readings = Readings(readings.times[is_recent], readings.values[is_recent])
+    time_left = estimate_time_left(
+        readings.times,
+        limit.direction * readings.values,
+        limit.direction * limit.value,
+        capacity=limit.direction * _level_of_exhaustion(limit),
+        min_rise=min_rise,
+    )
+    if isinstance(time_left, NoEstimate):
+        return time_left
+    return Depletion(readings, limit, time_left) if time_left.expected <= MAX_SECONDS_AHEAD else NoEstimate.NOT_RISING
+
+
+def _level_of_exhaustion(limit: Limit) -> float:
+    """Return the usage for which the remaining time is reported.
+
+    This is the limit, or 100 % for a default limit, which only serves to leave time to act.
+    """
+    return FULL_PERCENT if limit.source == "default" else limit.value
