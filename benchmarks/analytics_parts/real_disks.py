@@ -10,6 +10,9 @@ are scored where a crossing is expected within ten days. The cases of one disk o
 
 The method `peer` gives the readings to the code that judges an objective. `estimate` calls only the function behind its
 warnings, which takes seconds instead of minutes. `predict_linear` is `predict_linear(x[7d], 7 * 86400) > limit`.
+
+The start of a file's name, up to a dash, is its *source*. With --hold-out, the constants of the estimate are chosen
+without each source in turn, and scored on that source alone.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ import argparse
 import math
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 from unittest.mock import patch
@@ -26,7 +30,7 @@ import numpy as np
 
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, HISTORY_STEP, ObjectiveReadings
-from raftchaos.analytics.forecasts.depletion import TimeLeft, estimate_time_left
+from raftchaos.analytics.forecasts.depletion import CALIBRATION, Calibration, TimeLeft, estimate_time_left
 from raftchaos.analytics.forecasts.long_range import LongRangeFit, fit_long_range
 from raftchaos.analytics.insights.time_to_limit import WARNING_SECONDS
 from raftchaos.analytics.series import Floats, Series
@@ -44,6 +48,9 @@ ANNOUNCED_SECONDS: Final = 10 * DAY
 FOLLOWED_SECONDS: Final = 14 * DAY
 CROSSING_STEPS: Final = 3
 MIN_KNOWN_SHARE: Final = 0.8  # With more gaps, the future of a case counts as unknown.
+TRIMMED_SHARES: Final = (1 / 28, 1 / 20, 1 / 14, 1 / 10, 1 / 7)
+RANGE_MARGINS: Final = (1.25, 1.5, 1.75, 2.0, 2.5, 3.0)
+RANGE_SHARE: Final = 0.8
 COLUMNS: Final = ("warned", "needed", "false", "not needed", "ranges", "held", "latest / earliest")
 
 
@@ -63,6 +70,8 @@ class Answer(NamedTuple):
 
 
 Method = Callable[[Moment], Iterator[Answer]]
+Cases = list[tuple[float, Answer]]
+"""The true seconds until each limit, with a method's answer."""
 
 
 def peer(moment: Moment) -> Iterator[Answer]:
@@ -100,10 +109,10 @@ def peer(moment: Moment) -> Iterator[Answer]:
             yield Answer(insight.is_alerting, TimeLeft(*(at - NOW for at in times)))
 
 
-def estimate(moment: Moment) -> Iterator[Answer]:
+def estimate(moment: Moment, calibration: Calibration = CALIBRATION) -> Iterator[Answer]:
     """Answer with the estimate alone."""
     for limit in moment.seconds_by_limit:
-        time_left = estimate_time_left(moment.history.times, moment.history.values, limit)
+        time_left = estimate_time_left(moment.history.times, moment.history.values, limit, calibration=calibration)
         if isinstance(time_left, TimeLeft):
             yield Answer(time_left.expected <= WARNING_SECONDS, time_left)
         else:
@@ -127,23 +136,94 @@ def main(arguments: Sequence[str]) -> None:
     parser = argparse.ArgumentParser(prog="benchmarks/analytics.py real_disks", description=__doc__)
     parser.add_argument("--data", type=Path, required=True, help="the folder of the disks")
     parser.add_argument("--method", action="append", choices=METHODS, help="may be repeated (default: all)")
+    parser.add_argument("--hold-out", action="store_true", help="score constants that were chosen on other sources")
     options = parser.parse_args(arguments)
     moments = [moment for file in sorted(options.data.glob("*.csv.gz")) for moment in _moments(file)]
     if not moments:
         parser.error(f"found no *.csv.gz with five days of readings in {options.data}")
+    if options.hold_out:
+        scores = _held_out_scores(moments)
+        show({"scores": scores}, _table(scores))
+        return
     scores = {}
     cpu_seconds = {}
     for name in options.method or METHODS:
         started_at = time.process_time()
-        cases: dict[str, list[tuple[float, Answer]]] = {"all": []}
-        for moment in moments:
-            of_moment = list(zip(moment.seconds_by_limit.values(), METHODS[name](moment), strict=True))
-            cases["all"] += of_moment
-            cases.setdefault(moment.disk, []).extend(of_moment)
+        by_disk = _cases_by_disk(moments, METHODS[name])
         cpu_seconds[name] = round((time.process_time() - started_at) / len(moments), 4)
-        scores |= {f"{name}: {disk}": _score(of_disk) for disk, of_disk in cases.items()}
-    text = table(("", *COLUMNS), [(label, *score.values()) for label, score in scores.items()])
-    show({"machine": machine(), "scores": scores, "cpuSecondsPerMoment": cpu_seconds}, text)
+        scores[f"{name}: all"] = _score(_of_sources(by_disk, set(map(_source, by_disk))))
+        scores |= {f"{name}: {disk}": _score(cases) for disk, cases in by_disk.items()}
+    show({"machine": machine(), "scores": scores, "cpuSecondsPerMoment": cpu_seconds}, _table(scores))
+
+
+def _held_out_scores(moments: Sequence[Moment]) -> dict[str, dict[str, float | None]]:
+    """Return the score of each source with constants from the others, their total, and the choice of all sources.
+
+    The chosen trimming gives the fewest false warnings among those that warn as often as `predict_linear`, or else the
+    most true ones. The chosen margin lets the range hold in closest to 80 % of the cases.
+    """
+    baseline = _cases_by_disk(moments, predict_linear)
+    without_margin = {
+        share: _cases_by_disk(moments, partial(estimate, calibration=Calibration(share, 1.0)))
+        for share in TRIMMED_SHARES
+    }
+
+    def cases_of(sources: set[str], share: float, margin: float) -> Cases:
+        cases = _of_sources(without_margin[share], sources)
+        return [(seconds, _with_margin(answer, margin)) for seconds, answer in cases]
+
+    def choose(sources: set[str]) -> Calibration:
+        needed = _score(_of_sources(baseline, sources))["warned"] or 0
+
+        def shortfall_and_false(share: float) -> tuple[float, float]:
+            score = _score(cases_of(sources, share, 1.0))
+            return max(0, needed - (score["warned"] or 0)), score["false"] or 0
+
+        share = min(TRIMMED_SHARES, key=shortfall_and_false)
+        held = {margin: _score(cases_of(sources, share, margin))["held"] or 0 for margin in RANGE_MARGINS}
+        return Calibration(share, min(held, key=lambda margin: abs(held[margin] - RANGE_SHARE)))
+
+    def label(calibration: Calibration) -> str:
+        return f"1/{1 / calibration.trimmed_share:.0f}, margin {calibration.range_margin}"
+
+    sources = set(map(_source, baseline))
+    scores = {}
+    all_held_out = []
+    for source in sorted(sources):
+        chosen = choose(sources - {source})
+        held_out = cases_of({source}, *chosen)
+        scores[f"{source}, left out: {label(chosen)}"] = _score(held_out)
+        all_held_out += held_out
+    scores["all, left out"] = _score(all_held_out)
+    chosen = choose(sources)
+    scores[f"none left out: {label(chosen)}"] = _score(cases_of(sources, *chosen))
+    return scores
+
+
+def _with_margin(answer: Answer, margin: float) -> Answer:
+    if answer.time_left is None:
+        return answer
+    earliest, expected, latest = answer.time_left
+    return Answer(answer.is_warning, TimeLeft(earliest / margin, expected, latest * margin))
+
+
+def _cases_by_disk(moments: Sequence[Moment], method: Method) -> dict[str, Cases]:
+    by_disk: dict[str, Cases] = {}
+    for moment in moments:
+        by_disk.setdefault(moment.disk, []).extend(zip(moment.seconds_by_limit.values(), method(moment), strict=True))
+    return by_disk
+
+
+def _source(disk: str) -> str:
+    return disk.partition("-")[0]
+
+
+def _of_sources(by_disk: dict[str, Cases], sources: set[str]) -> Cases:
+    return [case for disk, cases in by_disk.items() if _source(disk) in sources for case in cases]
+
+
+def _table(scores: dict[str, dict[str, float | None]]) -> str:
+    return table(("", *COLUMNS), [(label, *score.values()) for label, score in scores.items()])
 
 
 def _score(cases: Sequence[tuple[float, Answer]]) -> dict[str, float | None]:
@@ -166,7 +246,7 @@ def _score(cases: Sequence[tuple[float, Answer]]) -> dict[str, float | None]:
 
 def _moments(file: Path) -> Iterator[Moment]:
     disk = file.name.removesuffix(".csv.gz")
-    kind = disk.partition("-")[0]
+    kind = _source(disk)
     times, values = np.loadtxt(file, delimiter=",", skiprows=1, unpack=True)
     whole = _interpolated(times, values)
     wanted_times = np.arange(times[0] + MIN_HISTORY_SECONDS, times[-1] - DAY, DAY * DAYS_BETWEEN_MOMENTS.get(kind, 2))

@@ -43,7 +43,7 @@ class Calibration(NamedTuple):
 
     trimmed_share: float = 1 / 14
     """The steepest part of a regime, which its pace leaves out, lasts for this share of it."""
-    range_margin: float = 1.75
+    range_margin: float = 2.0
     """The range reaches this factor beyond the times that the latest paces give."""
 
 
