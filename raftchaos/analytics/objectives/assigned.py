@@ -20,7 +20,7 @@ from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.collection import LeftOutSeries
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis, left_out_series, series_name
 from raftchaos.analytics.results.views import Anomaly, InsightStatus
-from raftchaos.analytics.spec.objective import Objective
+from raftchaos.analytics.spec.objective import Objective, ObjectiveKind
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, UsageError
 from raftchaos.common.system.clock import Clock
@@ -68,7 +68,7 @@ class TrackedObjective:
             self.query.history_count += 1
             self._ended_in_history = message.ended_series
         self._left_out = left_out_series(self.query.objective.name, message.infinite_series)
-        self._retire([*message.idle_series, *message.infinite_series])
+        self._retire(message.idle_series, message.infinite_series)
 
     def analysis(self) -> ObjectiveAnalysis:
         """Return the results of each series' last refresh."""
@@ -80,11 +80,12 @@ class TrackedObjective:
             left_out=self._left_out,
         )
 
-    def _retire(self, labels_without_number: Iterable[Mapping[str, str]]) -> None:
+    def _retire(self, idle_labels: Iterable[Mapping[str, str]], infinite_labels: Iterable[Mapping[str, str]]) -> None:
         """Retire the series that have ended, and forget the longest retired ones if there are too many.
 
-        A series without a warning retires at once if its end is explained: it is NaN or infinite, it was replaced, or
-        the objective's series are transient.
+        A series without a warning retires at once if its end is explained: it is infinite, it is NaN for lack of
+        traffic, it was replaced, or the objective's series are transient. A resource is NaN while its target fails, and
+        does not retire meanwhile if it ended at its limit.
         """
         newest_at = max((series.readings.newest_at for series in self._series.values()), default=0.0)
         silences = {series: newest_at - series.readings.newest_at for series in self._series.values()}
@@ -93,7 +94,10 @@ class TrackedObjective:
         for key in sorted(self._series, key=lambda key: silences[self._series[key]])[kept_count:]:
             del silences[self._series.pop(key)]
         silent = {series for series, seconds in silences.items() if seconds > series.readings.step}
-        without_number = {self._series.get(frozenset(labels.items())) for labels in labels_without_number}
+        idle = {self._series.get(frozenset(labels.items())) for labels in idle_labels}
+        without_number = {self._series.get(frozenset(labels.items())) for labels in infinite_labels}
+        if self.query.objective.kind is not ObjectiveKind.SATURATION:
+            without_number |= idle
         ended = [series for series in silences if series in silent and series not in without_number]
         if self.query.objective.is_transient:
             explained = silent
@@ -102,7 +106,8 @@ class TrackedObjective:
         self.active_series = [
             series
             for series, seconds in silences.items()
-            if seconds < RETIREMENT_SECONDS and (series not in explained or series.was_last_at_risk())
+            if (seconds < RETIREMENT_SECONDS and (series not in explained or series.was_last_at_risk()))
+            or (series in idle and series.has_ended_at_limit(series.now()))
         ]
         self.query.ended_series = (*self._ended_in_history, *(series.readings.lifetime for series in ended))
 

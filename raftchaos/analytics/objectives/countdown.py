@@ -24,9 +24,11 @@ class CountdownSeries(ObjectiveSeries):
         """Return a reason for not fitting the series, which is never shown."""
         return NoInsightReason.MODEL_PENDING
 
-    def _judge(self, now: float) -> Insight | NoInsightReason:
-        if reason := self._staleness(now):
-            return reason
+    def _last_breach(self, now: float) -> Insight | None:
+        insight = self._judge_current(now)
+        return insight if insight.status is InsightStatus.BREACHED else None
+
+    def _judge_current(self, now: float) -> Insight:
         objective = self._query.objective
         date = self.readings.newest_at + DAY_SECONDS * float(self.readings.recent().readings[-1])
         days_left = (date - now) / DAY_SECONDS

@@ -29,7 +29,7 @@ from raftchaos.analytics.results.objective_cascades import STEP_EVIDENCE
 from raftchaos.analytics.results.objectives import OUTLOOK_SECONDS, OutlookPoint, SeriesAnalysis
 from raftchaos.analytics.results.views import Anomaly, Insight, InsightStatus, Limit, NoInsightReason
 from raftchaos.analytics.series import Series
-from raftchaos.analytics.spec.objective import Objective
+from raftchaos.analytics.spec.objective import Objective, ObjectiveKind
 from raftchaos.common.system.clock import Clock
 
 _PACE: Final = Pace(
@@ -92,8 +92,9 @@ class ObjectiveSeries(TrackedSeries):
             metric=self.metric,
             current=None,
             last_reading_at=self.readings.newest_at,
+            insight=self.insight,
             missing=self.missing,
-            last_warning=self._last_warning,
+            last_warning=None if self.insight else self._last_warning,
         )
 
     def is_stale(self, now: float) -> bool:
@@ -105,6 +106,21 @@ class ObjectiveSeries(TrackedSeries):
         newest = self.readings.recent().readings[-1:].tolist()
         has_reached_limit = any(limit.excess(reading) >= 0 for limit in self._limits for reading in newest)
         return has_reached_limit or self._last_warning is not None
+
+    def has_ended_at_limit(self, now: float) -> bool:
+        """Return whether the series is a resource that had run out when Prometheus lost it.
+
+        An exporter often fails with its server, so this is still a breach. A transient resource has probably gone.
+        """
+        objective = self._query.objective
+        is_lasting_resource = objective.kind is ObjectiveKind.SATURATION and not objective.is_transient
+        has_ended = self._staleness(now) is NoInsightReason.NO_RECENT_READINGS
+        return is_lasting_resource and has_ended and self._last_breach(now) is not None
+
+    def _last_breach(self, now: float) -> Insight | None:
+        """Return the breach that the newest reading shows, if any."""
+        newest = self.readings.recent().between(self.readings.newest_at, math.inf)
+        return assess_without_model(self.descriptor(), self._limits, newest, now) if newest.reading_count else None
 
     def descriptor(self) -> MetricDescriptor:
         """Return the properties of the series. It is from 0 to its maximum, unless a reading or limit is not."""
@@ -195,9 +211,12 @@ class ObjectiveSeries(TrackedSeries):
         )
 
     def _judge(self, now: float) -> Insight | NoInsightReason:
-        """Correct the outcome of the model by the readings that faults have affected."""
         if reason := self._staleness(now):
-            return reason
+            return (self._last_breach(now) if self.has_ended_at_limit(now) else None) or reason
+        return self._judge_current(now)
+
+    def _judge_current(self, now: float) -> Insight | NoInsightReason:
+        """Correct the outcome of the model by the readings that faults have affected."""
         raw = self.readings.recent()
         decisive_count = max(1, min(DECISIVE_SHORT_READINGS, _MAX_BREACH_DELAY_SECONDS // self.readings.step))
         decisive_times = raw.times[np.isfinite(raw.values)][-decisive_count:]

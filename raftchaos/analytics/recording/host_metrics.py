@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 import psutil
 
 _FILE_NR_PATH: Final = Path("/proc/sys/fs/file-nr")
+_ZFS_CACHE_PATH: Final = Path("/proc/spl/kstat/zfs/arcstats")
 
 
 class _CpuSeconds(NamedTuple):
@@ -21,6 +22,23 @@ def _cpu_seconds() -> _CpuSeconds:
     idle = seconds["idle"] + seconds.get("iowait", 0.0)
     counted_twice = seconds.get("guest", 0.0) + seconds.get("guest_nice", 0.0)
     return _CpuSeconds(busy=sum(seconds.values()) - counted_twice - idle, idle=idle)
+
+
+def memory_percent(zfs_cache_path: Path = _ZFS_CACHE_PATH) -> float:
+    """Return the share of the memory that is neither free nor a cache that the kernel gives back."""
+    memory = psutil.virtual_memory()
+    used = memory.total - memory.available - _reclaimable_zfs_bytes(zfs_cache_path)
+    return round(100 * max(0, used) / memory.total, 1)
+
+
+def _reclaimable_zfs_bytes(path: Path) -> int:
+    """Return the part of ZFS's cache above its minimum, which the kernel does not count as available."""
+    try:
+        rows = [line.split() for line in path.read_text().splitlines()]
+    except OSError:  # The host has no ZFS.
+        return 0
+    values = {row[0]: row[-1] for row in rows if row}
+    return max(0, int(values["size"]) - int(values["c_min"]))
 
 
 class HostSampler:
@@ -43,7 +61,7 @@ class HostSampler:
         """
         return {
             "cpu_percent": self._cpu_percent(),
-            "memory_percent": psutil.virtual_memory().percent,
+            "memory_percent": memory_percent(),
             "disk_percent": psutil.disk_usage(str(self._folder)).percent,
             "open_files": float(self._open_files()),
         }

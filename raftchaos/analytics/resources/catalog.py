@@ -40,6 +40,9 @@ class ResourceEntry(SpecModel):
     used: Annotated[Text | None, "The metric, or an expression in PromQL, of the amount in use."] = None
     capacity: Annotated[Text | None, "The metric, the expression or the number at which the resource runs out."] = None
     expires: Annotated[Text | None, "The metric or the expression of a date, in seconds since 1970."] = None
+    failing: Annotated[
+        Text | None, "The expression that has a series while a target is scraped, but fails and so reports no value."
+    ] = None
     transient: Annotated[bool, "Whether such resources come and go, as containers do; default false."] = False
     note: Annotated[Text | None, "A remark that is shown with the resource."] = None
     tested_with: Annotated[Text | None, "The software against which the entry was tested, if it was."] = None

@@ -27,7 +27,10 @@ resources:
   - name: host-memory
     description: Memory of hosts, without caches and swap
     labels: [cluster, instance]
-    used: node_memory_MemTotal_bytes - node_memory_MemAvailable_bytes
+    # The kernel does not count ZFS's cache as available, although ZFS gives it back down to its minimum.
+    used: >-
+      node_memory_MemTotal_bytes - node_memory_MemAvailable_bytes - clamp_min(node_zfs_arc_size - node_zfs_arc_c_min, 0)
+      or node_memory_MemTotal_bytes - node_memory_MemAvailable_bytes
     capacity: node_memory_MemTotal_bytes
     testedWith: node_exporter 1.5.0 and Linux 6.1
 
@@ -71,6 +74,7 @@ resources:
     labels: [cluster, instance]
     used: mysql_global_status_threads_connected
     capacity: mysql_global_variables_max_connections
+    failing: mysql_up == 0
     testedWith: mysqld_exporter 0.14.0, MariaDB 10.11 and MySQL 9.6
 
   - name: redis-memory
@@ -87,6 +91,7 @@ resources:
     labels: [cluster, instance]
     used: redis_connected_clients
     capacity: redis_config_maxclients
+    failing: redis_up == 0
     testedWith: redis_exporter 1.45.0, Redis 7.0 and 8.8
 
   - name: etcd-quota
@@ -130,6 +135,7 @@ resources:
     description: Certificates of the servers that blackbox_exporter probes
     labels: [cluster, job, instance, target]
     expires: probe_ssl_earliest_cert_expiry
+    failing: probe_success == 0
     testedWith: blackbox_exporter 0.23.0
 
   - name: cert-manager

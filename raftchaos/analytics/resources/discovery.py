@@ -15,7 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.analytics.resources.catalog import Catalog, ResourceEntry, select_entries
-from raftchaos.analytics.resources.queries import count_query, objective_query
+from raftchaos.analytics.resources.queries import count_query, last_known_query, objective_query
 from raftchaos.analytics.resources.splitting import Labels, Part, part_of, select, split
 from raftchaos.analytics.results.resources import DiscoveredResource, Discovery, ResourceOutcome, SeriesValue
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
@@ -117,6 +117,10 @@ class _EntrySearch:
         if count > limits.MAX_DISCOVERED_SERIES:
             return self._result(ResourceOutcome.TOO_MANY, self._saved, count)
         series = await self._query(objective_query(self._entry)) if count else ()
+        if self._entry.failing is not None and await self._query(f"count({self._entry.failing})"):
+            last_known = await self._query(last_known_query(self._entry))
+            series = [*series, *last_known]
+            count += len(last_known)
         if not series:
             if self._saved and (self._has_changed_limits or await self._may_return(objective_query(self._entry))):
                 return self._result(ResourceOutcome.MISSING, self._saved, count)

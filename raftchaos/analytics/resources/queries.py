@@ -5,16 +5,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.analytics.resources.catalog import ResourceEntry
 from raftchaos.analytics.spec.objective import DAY_SECONDS
 from raftchaos.probes.metrics.promql import add_matchers, find_selectors
 
 _UNLIMITED: Final = "1e18"
 """A capacity of this size stands for none, as the largest 64-bit integer does in Linux. So do 0 and -1."""
+_LAST_KNOWN_RANGES: Final = ("[15m:15s]", "[15d:15m]")
+"""The subqueries for a last value, finest first. The second covers the history that a peer reads."""
 
 
 def objective_query(entry: ResourceEntry, matchers: Sequence[str] = ()) -> str:
     """Return the query for the used share, or the days left, of each resource that has a limit.
+
+    A resource whose target fails is NaN, which tells it from one that has been removed.
 
     Args:
         matchers: Label matchers such as `pod=~"a.*"`, which select a part of the resources.
@@ -22,14 +28,34 @@ def objective_query(entry: ResourceEntry, matchers: Sequence[str] = ()) -> str:
     Raises:
         PromQlError: An expression of the entry cannot be read.
     """
+    query = _value_query(entry)
+    if entry.failing is not None:
+        query += f" or max by ({', '.join(entry.labels)}) ({entry.failing}) * NaN"
+    return add_matchers(query, matchers)
+
+
+def last_known_query(entry: ResourceEntry) -> str:
+    """Return the query for what the resources whose targets fail last reported. The entry must have `failing`."""
+
+    def last_known(expression: str | None) -> str | None:
+        if expression is None or not find_selectors(expression):
+            return expression
+        return " or ".join(f"last_over_time(({expression}){span})" for span in _LAST_KNOWN_RANGES)
+
+    earlier = replace(
+        entry, used=last_known(entry.used), capacity=last_known(entry.capacity), expires=last_known(entry.expires)
+    )
+    labels = ", ".join(entry.labels)
+    return f"({_value_query(earlier)}) and on ({labels}) ({entry.failing}) unless ({_value_query(entry)})"
+
+
+def _value_query(entry: ResourceEntry) -> str:
     labels = ", ".join(entry.labels)
     if entry.expires is not None:
-        query = f"(min by ({labels}) (({entry.expires}) > 0) - time()) / {DAY_SECONDS}"
-    elif entry.capacity is not None and find_selectors(entry.capacity):
-        query = f"max by ({labels}) ({entry.used}) / (max by ({labels}) ({entry.capacity}) > 0 < {_UNLIMITED})"
-    else:
-        query = f"max by ({labels}) ({entry.used}) / ({entry.capacity})"
-    return add_matchers(query, matchers)
+        return f"(min by ({labels}) (({entry.expires}) > 0) - time()) / {DAY_SECONDS}"
+    if entry.capacity is not None and find_selectors(entry.capacity):
+        return f"max by ({labels}) ({entry.used}) / (max by ({labels}) ({entry.capacity}) > 0 < {_UNLIMITED})"
+    return f"max by ({labels}) ({entry.used}) / ({entry.capacity})"
 
 
 def count_query(entry: ResourceEntry) -> str:

@@ -88,6 +88,43 @@ def test_an_objective_without_series_for_a_day_is_removed_unless_its_limit_was_c
     assert resource_of(prometheus.url, "disks", changed).objectives == (changed,)
 
 
+def test_a_failing_target_keeps_its_last_value_and_the_cache_of_zfs_is_free(tmp_path: Path) -> None:
+    ended_at = time.time() - 1800
+
+    def until_the_end(value: float) -> SeriesFunction:
+        return lambda at: value if at < ended_at else None
+
+    series = {
+        'probe_ssl_earliest_cert_expiry{instance="expired"}': until_the_end(ended_at),
+        'probe_success{instance="expired"}': lambda at: float(at < ended_at),
+        'probe_ssl_earliest_cert_expiry{instance="removed"}': until_the_end(ended_at),
+        'probe_success{instance="ping"}': constant(0),
+        'mysql_global_status_threads_connected{instance="full"}': until_the_end(99),
+        'mysql_global_variables_max_connections{instance="full"}': until_the_end(100),
+        'mysql_up{instance="full"}': lambda at: float(at < ended_at),
+        'node_zfs_arc_size{instance="zfs"}': constant(50),
+        'node_zfs_arc_c_min{instance="zfs"}': constant(10),
+    }
+    for host in ("zfs", "plain"):
+        series[f'node_memory_MemTotal_bytes{{instance="{host}"}}'] = constant(100)
+        series[f'node_memory_MemAvailable_bytes{{instance="{host}"}}'] = constant(5)
+    with PrometheusServer(tmp_path, series, history_seconds=7200) as server:
+        server.wait_for_scrapes(1)
+        resources = discover_at(server.url).resources
+    values = {
+        (resource.name, found.labels["instance"]): found.value for resource in resources for found in resource.series
+    }
+    assert values == pytest.approx(
+        {
+            ("certificates", "expired"): -1800 / DAY,
+            ("mysql-connections", "full"): 0.99,
+            ("host-memory", "zfs"): 0.55,
+            ("host-memory", "plain"): 0.95,
+        },
+        abs=0.005,
+    )
+
+
 def test_a_prometheus_that_has_lost_its_data_removes_nothing(tmp_path: Path) -> None:
     saved = objective("disks")
     with PrometheusServer(tmp_path, {}, history_seconds=0) as prometheus:

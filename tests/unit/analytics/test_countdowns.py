@@ -62,3 +62,12 @@ def test_the_last_warning_stays_when_the_readings_end() -> None:
     stale = result(tracker, NOW + 1800)
     assert stale.missing is NoInsightReason.READINGS_DELAYED
     assert "expires in 3 days" in stale.last_warning
+
+
+def test_a_date_that_passes_after_the_readings_have_ended_is_a_breach() -> None:
+    tracker = certificate_with_one_reading(0.5)
+    tracker.clock.now = NOW + DAY
+    no_number = {"shop": line(float("nan"))}
+    tracker.add_readings(readings("certificates", no_number, DAY, DAY, idle_series=({"host": "shop"},)))
+    expired = result(tracker, NOW + DAY)
+    assert (expired.current, expired.insight.outlook) == (None, 'certificates{host="shop"} has expired')

@@ -380,7 +380,7 @@ def test_a_volume_that_was_enlarged_or_rescued_once_is_announced(is_enlarged: bo
 def test_an_ended_series_is_unknown_unless_it_was_fine_and_is_replaced_or_idle(
     level: float, new_count: int, idle_hosts: str, stale_count: int
 ) -> None:
-    tracker = tracking({"live": line(50), "a": line(level), "b": line(level)}, below=90)
+    tracker = tracking({"live": line(50), "a": line(level), "b": line(level)}, kind=ObjectiveKind.LATENCY, below=90)
     refresh(tracker)
     shapes = dict.fromkeys(["live", *map(str, range(new_count))], line(50))
     tracker.add_readings(readings("used", shapes, 60, 600, idle_series=tuple({"host": host} for host in idle_hosts)))
@@ -389,6 +389,26 @@ def test_an_ended_series_is_unknown_unless_it_was_fine_and_is_replaced_or_idle(
     summary = tracker.get("used").analysis().summary("node-1")
     assert summary.is_unchecked == bool(stale_count)
     assert (summary.last_warning is not None) == (level > 90)
+
+
+@pytest.mark.parametrize(
+    ("level", "is_failing", "at_first", "later"),
+    [
+        (95, True, [InsightStatus.BREACHED], [InsightStatus.BREACHED]),
+        (95, False, [InsightStatus.BREACHED], []),
+        (50, True, [NoInsightReason.NO_RECENT_READINGS], []),
+    ],
+)
+def test_a_resource_that_ended_at_its_limit_stays_a_breach_while_its_target_fails(
+    level: float, is_failing: bool, at_first: list[object], later: list[object]
+) -> None:
+    tracker = tracking({"live": line(50), "a": line(level)}, 3600, below=90)
+    idle_series = ({"host": "a"},) if is_failing else ()
+    for until, expected in ((600, at_first), (7200, later)):
+        tracker.clock.now = NOW + until
+        tracker.add_readings(readings("used", {"live": line(50)}, 60, until, idle_series=idle_series))
+        refresh(tracker, NOW + until)
+        assert [state for state in states(tracker) if state is not NoInsightReason.MODEL_PENDING] == expected
 
 
 @pytest.mark.parametrize(("level", "is_unchecked"), [(50, False), (95, True)])
@@ -402,7 +422,7 @@ def test_a_transient_series_is_missed_only_if_it_had_a_warning(level: float, is_
 
 @pytest.mark.parametrize(("level", "stale_count"), [(50, 0), (95, 1)])
 def test_a_series_that_becomes_infinite_is_left_out_unless_it_had_a_warning(level: float, stale_count: int) -> None:
-    tracker = tracking({"live": line(50), "a": line(level)}, below=90)
+    tracker = tracking({"live": line(50), "a": line(level)}, kind=ObjectiveKind.LATENCY, below=90)
     fit(tracker)
     tracker.add_readings(readings("used", {"live": line(50)}, 60, 600, infinite_series=({"host": "a"},)))
     refresh(tracker, NOW + 600)

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.events import ChaosEvent
-from raftchaos.analytics.recording.host_metrics import HostSampler
+from raftchaos.analytics.recording.host_metrics import HostSampler, memory_percent
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
 from raftchaos.common import limits
@@ -270,6 +270,14 @@ def test_readings_are_means(tmp_path: Path) -> None:
     assert reading["open_files"] > 0
     assert 0 < reading["memory_percent"] <= 100
     analytics.record_reading(T0 + 2, **reading)
+
+
+def test_the_cache_of_zfs_counts_as_free_down_to_its_minimum(tmp_path: Path) -> None:
+    statistics = tmp_path / "arcstats"
+    without_zfs = memory_percent(statistics)
+    for size, minimum, expected in ((2**60, 2**20, 0), (2**60, 2**60, without_zfs)):
+        statistics.write_text(f"9 1 0x01 147 39984 1 2\nname type data\nc_min 4 {minimum}\nsize 4 {size}\n")
+        assert memory_percent(statistics) == pytest.approx(expected, abs=without_zfs / 2)
 
 
 def test_invalid_queries_and_events_are_refused() -> None:
