@@ -17,8 +17,9 @@ The method combines STL, the seasonal-trend decomposition using LOESS, with an A
 - Days of readings at short steps get the model in `aggregated` instead, which applies STL and ARIMA to hourly medians.
   `growth` finds its drift, and `profiles` its seasons. Both models return the type in `prediction`.
 - A *clean-up* suddenly frees a resource that fills up. `cleanups` finds them, and a forecast assumes that none follows.
-- `long_range` forecasts as far as the history supports, and finds the time to a load's limit. `blocks` groups readings.
-- `depletion` estimates when a resource runs out. It needs none of these models.
+- A *path* has the median and the ranges at future times. `path` reads values and crossings from it.
+- `long_range` gives a model's path as far as the history supports. `blocks` groups readings.
+- `depletion` estimates when a resource runs out, from its `peaks` and without a model. `resource_path` draws that path.
 
 `preparation`, `outliers` and `regimes` find outliers and breaks before a model is fitted. `results` converts arrays
 into the API's types, and `wording` writes the sentences that those types contain. Start reading at `model.fit_model`.

@@ -9,7 +9,8 @@ expected to pass that limit. A *resource*, such as a disk, can run out, whereas 
 - `extrapolation` continues the current regime of the latest readings, which takes milliseconds.
 - `transitions` recognizes the start and the end of a sudden breach, from readings of ten seconds.
 - `assessment` decides from the model, the regime and the transitions whether a metric is or will be beyond a limit.
-- `time_to_limit` adds the time at which a resource runs out, or a load crosses a limit that is days away.
+- `time_to_limit` extends the path up to 30 days, and adds the time at which it reaches a limit.
+- `assessed` holds the result: an insight with the path from which it is read.
 - `wording` turns an insight into a summary and a recommendation.
 - `cached_insight` keeps an insight current while no analyst runs, and says when new readings need a new assessment.
 - `caching` builds a cached insight from a model.
