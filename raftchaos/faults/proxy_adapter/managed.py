@@ -39,7 +39,7 @@ from raftchaos.proxy.catalog import REDIRECT, proxy_fault_type
 from raftchaos.proxy.catalog.redirect import RedirectParameters
 from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.results.coverage import MissCause
-from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
+from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX, REDIRECT_TARGET_PREFIX
 from raftchaos.proxy.spec.fault_parameters import ConnectionOrRequestParameters, ProxyParameters
 from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, encode_for_proxy
@@ -359,7 +359,7 @@ class RedirectFault(ProxyFault):
     """The internal fault that holds a task's redirect, and knows all faults that will use it."""
 
     # Two runs cannot share a target, and the task's other faults have the proxy as theirs.
-    target_prefix = f"{REDIRECT}:"
+    target_prefix = REDIRECT_TARGET_PREFIX
 
     def unsupported_reason(self) -> str | None:
         """Describe what this machine lacks for a redirect, or return None."""

@@ -19,11 +19,14 @@ NOT_READY_MS_COUNTER: Final = "not_ready_ms"
 """The total time for which a run's pods were not ready. It is stored in the `Effect` of the run's first fault."""
 ROOM_LEFT_COUNTER: Final = "room_left"
 """The number of disks that should have been full, but had room for writes for more than a moment."""
+REDIRECT_TARGET_PREFIX: Final = "redirect:"
+"""The prefix of a redirect's target, which the name of its proxy follows."""
 
 RESTARTS_COUNTER: Final = "restarts"
 """The number of container restarts in a run's pods. It is stored in the `Effect` of the run's first fault."""
 
 
 def proxies_among(targets: Iterable[str]) -> list[str]:
-    """Return the names of the proxies among the targets of a run."""
-    return [target.removeprefix(PROXY_TARGET_PREFIX) for target in targets if target.startswith(PROXY_TARGET_PREFIX)]
+    """Return the names of the proxies among the targets of a step's run, or of a redirect's."""
+    prefixes = (PROXY_TARGET_PREFIX, REDIRECT_TARGET_PREFIX)
+    return [target.partition(":")[2] for target in targets if target.startswith(prefixes)]

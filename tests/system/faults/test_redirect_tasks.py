@@ -87,6 +87,15 @@ def test_a_pool_needs_consent_and_its_errors_at_the_switch_do_not_count(system: 
     assert not system.b.run("nft list ruleset")
 
 
+def test_the_calls_of_other_clients_do_not_count_for_a_probe(system: RunningSystem) -> None:
+    system.start_client("b", SHOP_ON_B)
+    write_experiment(system.a, "latency", latencyMs=300)
+    file = system.a.folder / "experiment.json"
+    file.write_text(file.read_text().replace("/cart", "/metrics"))
+    verdict, codes = outcome_of(system.a, submit(system.a))
+    assert (verdict, "dependencyNotUsed" in codes) == ("inconclusive", True), codes
+
+
 def test_a_pool_that_never_reconnects_fails(system: RunningSystem) -> None:
     system.start_shops(is_repaired=False)
     write_experiment(system.a, "latency", latencyMs=20)

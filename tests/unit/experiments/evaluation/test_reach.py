@@ -293,7 +293,7 @@ def test_under_a_redirect_the_calls_of_a_worker_do_not_count_for_a_page(is_calle
     experiment.report_calls(calls_of_requests() if is_called_by_page else POLLS_MS, proxy="shop:redis")
     fault = Run(RunId("t", 1, 0, "n2", 1), RunStatus.SUCCEEDED, "n2", active_ms=FAULT_MS, ended_ms=END_MS)
     redirect_id = RunId("t", REDIRECT_ITERATION, 0, "n2", 1)
-    redirect = Run(redirect_id, RunStatus.ACTIVE, "n2", targets=("proxy:shop:redis",), active_ms=90_000)
+    redirect = Run(redirect_id, RunStatus.ACTIVE, "n2", targets=("redirect:shop:redis",), active_ms=90_000)
     unused = DependencyNotUsed("reset_peer", "one", NameSample(("redis",), 1), NameSample(("GET /issues",), 1))
     reach = experiment.evaluator.evaluate(task, [fault, redirect], experiment.nodes).reach
     assert reach == (None if is_called_by_page else unused)
