@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: help demo test lint format coverage docs pages pictures console payload deb rpm dist bench soak lock lock-python clean
+.PHONY: help demo test lint format coverage docs pages pictures console deb rpm dist bench soak clean $(PAYLOAD)
 
 help:
 	@echo "make demo      watch, test and scan a small shop, and kill the leader during an experiment (a minute)"
@@ -40,8 +40,6 @@ help:
 	@echo "make dist      build the wheel, the source archive, the .deb, the .rpm and the container image in dist (as root on Debian 12)"
 	@echo "make bench     run the benchmarks that the documentation cites (as root)"
 	@echo "make soak      run 10,000 simulated clusters, 100,000 generated documents, repeated kills, random failures and all scans (hours; as root)"
-	@echo "make lock      write the installed versions to requirements.lock"
-	@echo "               'make lock-python' pins the newest Python and OpenSSL for the packages and the image"
 	@echo "make clean     remove the environment, the builds and the caches"
 	@echo "CONTRIBUTING.md explains .ci/run, and how to run the other tests with pytest."
 
@@ -123,12 +121,15 @@ $(IMAGE): $(READY) deploy/Dockerfile $(wildcard $(shell git ls-files raftchaos c
 	$(BIN)/python -m deploy.image.pack build/image raftchaos:$$($(BIN)/python -c 'import raftchaos; print(raftchaos.__version__)') $@
 
 # setuptools would add the files that an earlier build has left in build/lib.
-payload:
+$(PAYLOAD):
 	rm -rf build/lib $(PAYLOAD)
 	deploy/package/payload.sh $(PAYLOAD) .
 
-deb rpm: payload
-	deploy/package/pack.sh $@ $(PAYLOAD) dist
+deb: $(PAYLOAD)
+	deploy/package/pack.sh deb $(PAYLOAD) dist
+
+rpm: $(PAYLOAD)
+	deploy/package/pack.sh rpm $(PAYLOAD) dist
 
 dist: $(READY)
 	rm -f $(IMAGE)
@@ -149,12 +150,6 @@ pictures: $(READY)
 # Peers serve raftchaos/peer/console/static, which is committed, so you need npm only to change the console.
 console:
 	cd raftchaos/peer/console/source && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
-
-lock: $(READY)
-	$(BIN)/python -m pip freeze --exclude-editable > requirements.lock
-
-lock-python:
-	PYTHON=$(PYTHON) deploy/package/lock-python.sh
 
 clean:
 	rm -rf $(VENV) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
