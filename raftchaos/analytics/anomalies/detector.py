@@ -10,8 +10,9 @@ gets three surprises, one for each way of being unusual:
 - *novelty*: the subsequences of the last 2 and the last 3 readings are far from their nearest neighbors among the
   earlier subsequences (distance-based outliers: E. Knorr & R. Ng, VLDB 1998). The readings are robustly scaled first.
 
-An alarm is raised when the sum of the three surprises reaches a threshold, unless another alarm was raised shortly
-before. Each alarm also increases the threshold for a while, so that a permanent change is reported only once.
+An alarm is raised when the sum of the three surprises reaches a threshold. Each alarm increases the threshold for a
+while, so that a permanent change is reported only once. Shortly after an alarm, only a reading that is clearly farther
+from the median than all since then raises another.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from raftchaos.analytics.series import MAX_MAGNITUDE, Floats
 ALARM_SCORE: Final = 0.5
 """A score of at least this value is an alarm."""
 SUPPRESSED_SCORE: Final = 0.4999
-"""The score of a reading that would be an alarm, but comes too soon after another."""
+"""The score of a reading that would be an alarm, but belongs to the incident of the last one."""
 _NORMAL_90_PERCENT_RANGE: Final = 3.3
 """The distance from the 5% to the 95% quantile of a normal distribution, in standard deviations."""
 
@@ -42,7 +43,12 @@ class DetectorConfig:
     threshold: float = 3.9
     """The sum of surprises that raises an alarm."""
     cooldown_readings: int = 60
-    """The number of readings after an alarm during which no other is raised."""
+    """The number of readings after an alarm during which only an escalation raises another."""
+    escalation_ratio: float = 1.25
+    """How many times farther from the median than all readings since the last alarm an *escalation* is.
+
+    With a ratio of 1, the noise within an incident would raise alarms.
+    """
     threshold_boost: float = 0.35
     """The fraction by which an alarm increases the threshold. The increase is called the *boost*."""
     boost_decay_readings: float = 300.0
@@ -104,12 +110,18 @@ class RobustScaler:
     def __init__(self, history_size: int) -> None:
         self._history = SortedWindow(history_size)
 
+    @property
+    def median(self) -> float:
+        """The median of the history, which must not be empty."""
+        values = self._history.values
+        return float(values[len(values) // 2])
+
     def __call__(self, value: float) -> float:
         """Add a reading to the history, and return it standardized."""
         self._history.add(value)
         values = self._history.values
         count = len(values)
-        difference = value - values[count // 2]
+        difference = value - self.median
         spread = (values[int(count * 0.95)] - values[int(count * 0.05)]) / _NORMAL_90_PERCENT_RANGE
         if spread > 0:
             return min(max(difference / spread, -MAX_MAGNITUDE), MAX_MAGNITUDE)
@@ -214,6 +226,7 @@ class Detector:
         self._novelty_tails = [TailSurprise(history_size) for _ in lengths]
         self._boost = 0.0
         self._readings_since_alarm = self._config.cooldown_readings
+        self._peak_deviation = 0.0  # The largest distance from the median since the last alarm.
         self.surprises = Surprises(0.0, 0.0, 0.0)
         """The surprises of the last reading."""
 
@@ -232,13 +245,18 @@ class Detector:
         config = self._config
         self._boost *= math.exp(-1 / config.boost_decay_readings)
         self._readings_since_alarm += 1
-        score: float = 1 - 0.5 ** (max(sum(self.surprises) - self._boost, 0.0) / config.threshold)
-        if score < ALARM_SCORE:
+        deviation = abs(value - self._scaler.median)
+        is_cooling_down = self._readings_since_alarm <= config.cooldown_readings
+        is_escalation = is_cooling_down and deviation > config.escalation_ratio * self._peak_deviation
+        self._peak_deviation = max(self._peak_deviation, deviation)
+        boost = 0.0 if is_escalation else self._boost
+        score: float = 1 - 0.5 ** (max(sum(self.surprises) - boost, 0.0) / config.threshold)
+        if score < ALARM_SCORE or (is_cooling_down and not is_escalation):
             return min(score, SUPPRESSED_SCORE)
-        if self._readings_since_alarm <= config.cooldown_readings:
-            return SUPPRESSED_SCORE
-        self._boost += config.threshold_boost * config.threshold
+        if not is_escalation:
+            self._boost += config.threshold_boost * config.threshold
         self._readings_since_alarm = 0
+        self._peak_deviation = deviation
         return score
 
     def _season_surprise(self, time: float, value: float) -> float:

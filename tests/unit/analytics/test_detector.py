@@ -56,12 +56,15 @@ def test_missing_readings_score_zero_and_change_nothing() -> None:
     assert with_gaps == scores(values)
 
 
-def test_no_alarm_follows_another_too_soon() -> None:
-    rng = np.random.default_rng(3)
-    values = np.where(rng.random(1500) < 0.02, rng.pareto(0.5, 1500) * 100, rng.normal(0, 1, 1500))
+@pytest.mark.parametrize("seed", range(8))
+def test_an_alarm_hides_smaller_spikes_but_no_larger_one(seed: int) -> None:
+    rng = np.random.default_rng(seed)
+    values = rng.normal(100, 2, 400)
+    first, smaller, larger = 300, 300 + rng.integers(1, 25), 300 + rng.integers(25, 60)
+    height = rng.uniform(25, 50)
+    values[[first, smaller, larger]] = 100 + height * np.array([1, 0.9, rng.choice([-1, 1]) * rng.uniform(1.5, 20)])
     alarms = [row for row, score in enumerate(scores(values.tolist())) if score >= ALARM_SCORE]
-    assert len(alarms) > 1
-    assert min(np.diff(alarms)) > DetectorConfig().cooldown_readings
+    assert [row for row in alarms if row >= first] == [first, larger]
 
 
 @settings(max_examples=25, deadline=None)
