@@ -57,15 +57,12 @@ def has_signed_files(folder: Path) -> bool:
 
 def read_acceptance(file: Path) -> str | None:
     """Return the reason for which an experiment's file accepts a failure, or None if it has none or is unreadable."""
-    import yaml
-
+    from raftchaos.common.schema.errors import Problems
+    from raftchaos.common.schema.yaml_loader import read_yaml
     from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 
-    try:
-        document = next(yaml.safe_load_all(file.read_bytes()), None)
-    except yaml.YAMLError:
-        return None
-    match document:
+    documents = read_yaml(file.read_text(encoding="utf-8-sig", errors="replace"), str(file), Problems())
+    match documents[0].as_typed(lambda _: True) if documents else None:
         case {"metadata": {"annotations": {**annotations}}}:
             reason = annotations.get(ACCEPTED_ANNOTATION)
             return reason if isinstance(reason, str) else None

@@ -61,7 +61,18 @@ def read_settings(file: Path) -> dict[str, object]:
     settings = documents[0].data if len(documents) == 1 else None
     if not isinstance(settings, dict):
         raise UsageError(f"{file} is not a mapping of options", hint="write lines such as `command: [npm, start]`")
-    return settings
+    # An option gets its value as a word, so a number such as 1.10 or 007 must keep its spelling.
+    (document,) = documents
+    typed_settings: dict[str, object] = document.as_typed(
+        lambda path: not _keeps_spelling(document.origin.spellings[path].text)
+    )
+    return typed_settings
+
+
+def _keeps_spelling(scalar: str) -> bool:
+    from raftchaos.common.schema.syntax import resolve_scalar
+
+    return _as_word(resolve_scalar(scalar)) == scalar
 
 
 def _read_defaults(file: Path, context: click.Context) -> dict[str, str | list[str]]:

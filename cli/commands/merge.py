@@ -17,6 +17,7 @@ from raftchaos.scan.reports import SCAN_FORMATS, render_scan_report
 if TYPE_CHECKING:
     from raftchaos.scan.results.scan_result import ReportWithResult
 
+_MAX_REPORT_BYTES: Final = 256 * 1024 * 1024
 _HINT: Final = "write it with `raftchaos scan --shard K/N --report shard-K.json`, using this version of raftchaos"
 
 
@@ -67,10 +68,14 @@ def _read_shard(file: Path) -> ReportWithResult:
     from raftchaos.scan.results.scan_result import ReportWithResult
 
     try:
-        report = msgspec.json.decode(file.read_bytes(), type=ReportWithResult)
+        with file.open("rb") as stream:
+            data = stream.read(_MAX_REPORT_BYTES + 1)
+        if len(data) > _MAX_REPORT_BYTES:
+            raise UsageError(f"{file} has more than {_MAX_REPORT_BYTES:,} bytes", hint=_HINT)
+        report = msgspec.json.decode(data, type=ReportWithResult)
     except OSError as error:
         raise UsageError(f"{file} cannot be read: {error.strerror}") from None
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise UsageError(f"{file} is not the JSON report of a scan: {error}", hint=_HINT) from None
     if report.format_version != FORMAT_VERSION:
         raise UsageError(f"{file} has the format {report.format_version}, expected {FORMAT_VERSION}", hint=_HINT)

@@ -337,12 +337,17 @@ def read_config(path: Path) -> dict[str, Any]:
         UsageError: The file cannot be read.
         InvalidDocument: The content is invalid. The error lists every problem with its line.
     """
+    return parse_config(read_text(path), path)
+
+
+def parse_config(text: str, path: Path) -> dict[str, Any]:
+    """Return the settings in the text of a config file. Raises like `read_config`."""
     from raftchaos.common.schema.errors import Problems
     from raftchaos.common.schema.violations import WrongType
     from raftchaos.common.schema.yaml_loader import read_yaml
 
     problems = Problems()
-    documents = read_yaml(read_text(path), str(path), problems, SETTING_KEYS)
+    documents = read_yaml(text, str(path), problems, SETTING_KEYS)
     _raise_config_problems(problems)
     if not documents:
         return {}
@@ -357,10 +362,18 @@ def read_config(path: Path) -> dict[str, Any]:
         # The keys are not quoted, because a link may have led to an unrelated file that holds a secret.
         problems.add(origin, (), "no known setting", violation)
     else:
-        data = documents[0].data
+        data = documents[0].as_typed(_holds_text)
         _check_keys(data, origin, problems)
     _raise_config_problems(problems)
     return data
+
+
+def _holds_text(path: tuple[str | int, ...]) -> bool:
+    """Return whether the value at a path of the config file is text, even if it looks like a number."""
+    key = str(path[0])
+    if str(path[-1]).endswith("listen"):
+        return False  # A number is a port without a host, which is best reported with its line.
+    return key in ("label", "proxies", "notifiers") or _TYPE_NAMES_BY_KEY.get(key, "").startswith(("str", "Path"))
 
 
 def _raise_config_problems(problems: Problems) -> None:

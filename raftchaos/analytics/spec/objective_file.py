@@ -19,7 +19,7 @@ from raftchaos.common.schema.errors import Origin, Problems
 from raftchaos.common.schema.validator import parse_model
 from raftchaos.common.schema.values import Name
 from raftchaos.common.schema.violations import InvalidValue, Violation
-from raftchaos.common.schema.yaml_loader import read_yaml
+from raftchaos.common.schema.yaml_loader import read_yaml, validate_with_typed_text
 from raftchaos.probes.catalog.base import FilePath, ProbeHeaders, SecretReference, Text, Url
 from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters, QueryValue
 
@@ -152,12 +152,18 @@ def read_objectives(text: str, file: str) -> list[Objective]:
 
 def read_model[ModelT: SpecModel](model: type[ModelT], text: str, file: str) -> ModelT:
     """Return the only document in YAML text as an instance of `model`. Raises like `read_objectives`."""
-    problems = Problems()
-    documents = read_yaml(text, file, problems)
-    if len(documents) != 1 and not problems.recorded:
-        problems.add(Origin(file), (), f"{len(documents)} documents", InvalidValue("one"))
+
+    def read(problems: Problems) -> ModelT | None:
+        documents = read_yaml(text, file, problems)
+        if len(documents) != 1 and not problems.recorded:
+            problems.add(Origin(file), (), f"{len(documents)} documents", InvalidValue("one"))
+        problems.raise_if_any()
+        return parse_model(model, documents[0].data, partial(problems.add, documents[0].origin))
+
+    instance, problems = validate_with_typed_text(read)
     problems.raise_if_any()
-    return _parse(model, documents[0].data, documents[0].origin)
+    assert instance is not None, "data without problems yields a model"
+    return instance
 
 
 def validate_objectives(objectives: Sequence[Objective], source: str) -> None:
@@ -167,15 +173,10 @@ def validate_objectives(objectives: Sequence[Objective], source: str) -> None:
         InvalidDocument: An objective is invalid.
         UsageError: An objective has no query.
     """
-    _parse(ObjectiveFile, {"objectives": [_to_entry(objective) for objective in objectives]}, Origin(source))
-
-
-def _parse[ModelT: SpecModel](model: type[ModelT], data: object, origin: Origin) -> ModelT:
     problems = Problems()
-    instance = parse_model(model, data, partial(problems.add, origin))
+    data = {"objectives": [_to_entry(objective) for objective in objectives]}
+    parse_model(ObjectiveFile, data, partial(problems.add, Origin(source)))
     problems.raise_if_any()
-    assert instance is not None, "data without problems yields a model"
-    return instance
 
 
 def _to_entry(objective: Objective) -> dict[str, Any]:

@@ -6,7 +6,7 @@ as data. A *problem* is a violation together with its file, path and line. Valid
 so that a user sees all of them at once.
 
 - `base` defines `SpecModel` and the annotations of its fields. Start reading here.
-- `yaml_loader` parses YAML into plain data, and records the line of each value.
+- `syntax` parses YAML and JSON, and explains their errors. `yaml_loader` makes plain data, with each value's line.
 - `validator` builds models from plain data, and reports the problems.
 - `violations` defines the violations, `errors` locates and collects them, and `error_text` puts them into words.
 - `json_schema` generates JSON schemas from models.

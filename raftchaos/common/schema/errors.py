@@ -17,7 +17,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.hints import DidYouMean, RunCommand, ValidChoices
 from raftchaos.common.schema.error_text import format_expectation, format_problem
-from raftchaos.common.schema.violations import ChoiceViolation, MissingField, UnsupportedFormat, Violation
+from raftchaos.common.schema.violations import ChoiceViolation, MissingField, UnsupportedFormat, Violation, WrongType
 
 MAX_PROBLEMS_SHOWN: Final = 50
 """An error message lists at most this many problems of a document, followed by the number of remaining ones."""
@@ -34,6 +34,9 @@ MISSING_VALUE: Final = MissingField("a value; remove this line to use the defaul
 Such a key is not treated as omitted, because that would be dangerous. For example, omitting `names` selects every node,
 so an accidentally empty `names:` would do the same.
 """
+
+NEEDS_TEXT: Final = WrongType("text (in quotes)")
+"""The violation of a number or a boolean in a field that would accept text."""
 
 _MAX_VALUE_CHARS = 60  # Messages truncate longer values.
 _MAX_REPORTED_CHOICES = 100  # A document can define thousands of names, and each problem would repeat them.
@@ -94,6 +97,14 @@ class ExpressionError(Exception):
         self.misspelled_word = word
 
 
+class Spelling(NamedTuple):
+    """An unquoted number or boolean as it was typed, and its position in its file."""
+
+    file: str
+    offset: int
+    text: str
+
+
 class Origin(Struct, frozen=True):
     """The source of a document, which is needed to report the location of a problem."""
 
@@ -107,6 +118,7 @@ class Origin(Struct, frozen=True):
     """
     sources: Mapping[Path, Location] = {}
     """The places at which the user wrote the values that were moved or copied into the document, by their new paths."""
+    spellings: Mapping[Path, Spelling] = {}
 
     def locate(self, path: Path) -> Location:
         """Return the place at which the user wrote a value, which may be in another file."""
@@ -140,6 +152,8 @@ class Problems(Struct):
     """A collection of problems, without duplicates and in the order of their discovery."""
 
     recorded: list[Problem] = field(default_factory=list)
+    text_scalars: set[Spelling] = field(default_factory=set)
+    """The numbers and booleans that were found in fields for text."""
     _recorded_set: set[Problem] = field(default_factory=set)
 
     def add(self, origin: Origin, path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
@@ -155,6 +169,9 @@ class Problems(Struct):
         if origin.is_unreadable(path):
             return
         origin, path = origin.locate(path)
+        # A shorthand may have wrapped the value in a list or a mapping.
+        if violation == NEEDS_TEXT and (spelling := origin.spellings.get(path) or origin.spellings.get(path[:-1])):
+            self.text_scalars.add(spelling)
         # Finding a suggestion is slow, so it is skipped once far more problems are recorded than can be shown.
         worth_suggesting = word and len(self.recorded) < 4 * MAX_PROBLEMS_SHOWN
         suggestion = _suggest_correction(word, violation) if worth_suggesting else None

@@ -26,7 +26,7 @@ from raftchaos.common.schema.base import (
     document_fields,
     document_keys,
 )
-from raftchaos.common.schema.errors import Origin, Path, Problems, format_value
+from raftchaos.common.schema.errors import NEEDS_TEXT, Origin, Path, Problems, format_value
 from raftchaos.common.schema.violations import (
     Comparison,
     InvalidValue,
@@ -189,6 +189,10 @@ def _parse_union(value: Any, members: Iterable[Any], path: Path, report: Problem
         except _InvalidValueError:
             pass
     top_level_violations = [violation for problem_path, _, violation, _ in problems if problem_path == path]
+    if NEEDS_TEXT in top_level_violations and all(
+        isinstance(violation, WrongType | NotAChoice) for violation in top_level_violations
+    ):
+        raise _reject(report, path, value, NEEDS_TEXT)
     if len(top_level_violations) == len(problems) > 1:
         alternatives = tuple(dict.fromkeys(top_level_violations))
         raise _reject(report, path, value, NoMatchingForm(alternatives) if len(alternatives) > 1 else alternatives[0])
@@ -201,12 +205,9 @@ def _parse_annotated(value: Any, hint: Any, markers: Sequence[Any], path: Path, 
     """Parse a value of an `Annotated` type. Constraints do not apply to an optional value that is None."""
     for marker in markers:
         if isinstance(marker, ErrorMessage):
-            try:
-                return _parse_annotated(
-                    value, hint, [other for other in markers if other is not marker], path, ignore_problem
-                )
-            except _InvalidValueError:
-                raise _reject_with_fields(report, path, value, InvalidValue(marker.text)) from None
+            return _parse_with_message(
+                value, hint, [other for other in markers if other is not marker], marker, path, report
+            )
     parsed = value
     for marker in markers:
         if isinstance(marker, Shorthand):
@@ -227,21 +228,35 @@ def _parse_annotated(value: Any, hint: Any, markers: Sequence[Any], path: Path, 
     return parsed
 
 
+def _parse_with_message(
+    value: Any, hint: Any, markers: Sequence[Any], message: ErrorMessage, path: Path, report: ProblemReporter
+) -> Any:
+    """Parse a value whose problems are replaced by one message, except for numbers that should be read as text."""
+    misplaced_numbers: dict[Path, str] = {}
+
+    def collect(path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
+        if violation == NEEDS_TEXT:
+            misplaced_numbers[path] = actual
+
+    try:
+        return _parse_annotated(value, hint, markers, path, collect)
+    except _InvalidValueError:
+        if not misplaced_numbers:
+            raise _reject_with_fields(report, path, value, InvalidValue(message.text)) from None
+        for number_path, actual in misplaced_numbers.items():
+            report(number_path, actual, NEEDS_TEXT)
+        raise
+
+
 def _parse_scalar(value: Any, scalar_type: type, path: Path, report: ProblemReporter) -> Any:
     if scalar_type is float and isinstance(value, int) and not isinstance(value, bool):
         if abs(value) > _MAX_FLOAT:
             raise _reject(report, path, value, InvalidValue("a smaller number"))
         return float(value)
     if not isinstance(value, scalar_type) or (isinstance(value, bool) and scalar_type is not bool):
-        needs_quotes = isinstance(value, int | float) and scalar_type is str
-        raise _reject(
-            report,
-            path,
-            value,
-            WrongType(
-                "text (in quotes)" if needs_quotes else f"{_SCALAR_DESCRIPTIONS[scalar_type]}{_unit_hint(value, path)}"
-            ),
-        )
+        if isinstance(value, int | float) and scalar_type is str:
+            raise _reject(report, path, value, NEEDS_TEXT)
+        raise _reject(report, path, value, WrongType(f"{_SCALAR_DESCRIPTIONS[scalar_type]}{_unit_hint(value, path)}"))
     if isinstance(value, float) and not math.isfinite(value):
         raise _reject(report, path, value, InvalidValue("a finite number"))
     return value

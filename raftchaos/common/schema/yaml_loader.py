@@ -1,49 +1,27 @@
-"""A strict YAML loader that produces plain data and records the line of every value.
+"""A strict loader for YAML and JSON that produces plain data and records the line of every value.
 
 The loader is safe for untrusted input, because it builds the values itself from the parser's events. It never expands
-aliases or interprets tags, it limits nesting, and it detects duplicate keys. Unquoted scalars follow YAML 1.2, so only
-`true` and `false` are booleans, while `on`, `no` and `1:30` are strings.
+aliases or interprets tags, it limits nesting, and it detects duplicate keys.
+
+An unquoted `1.10` or `true` is a number or a boolean, unless its field holds text. Then it is the text that was typed,
+and so is every key. Only validation knows the type of a field; see `validate_with_typed_text`.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import Any, Final
 
 import yaml
 from msgspec import Struct, field
 
 from raftchaos.common import limits
-from raftchaos.common.schema.errors import Origin, Path, Problems, format_value
+from raftchaos.common.schema.errors import Origin, Path, Problems, Spelling, format_value
+from raftchaos.common.schema.syntax import MAX_NUMBER_CHARS, TextSyntaxError, TooDeepError, parse_events, resolve_scalar
 from raftchaos.common.schema.violations import DuplicateName, InvalidSyntax, SizeLimitExceeded, Violation
 
-_MAX_NUMBER_CHARS: Final = 40
-
-_INTEGER = re.compile(r"[-+]?[0-9]+")
-_OCTAL = re.compile(r"0o[0-7]+")
-_HEXADECIMAL = re.compile(r"0x[0-9a-fA-F]+")
-_FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
-_INFINITY = re.compile(r"[-+]?\.(?:inf|Inf|INF)")
-_KEYWORD_VALUES: Final[dict[str, object]] = {
-    "": None,
-    "~": None,
-    "null": None,
-    "Null": None,
-    "NULL": None,
-    "true": True,
-    "True": True,
-    "TRUE": True,
-    "false": False,
-    "False": False,
-    "FALSE": False,
-    ".nan": float("nan"),
-    ".NaN": float("nan"),
-    ".NAN": float("nan"),
-}
-
-# The C parser is available if PyYAML was built with libyaml.
-_LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+_MAX_VALIDATIONS: Final = 5
+"""A problem can hide those of a later stage: in an application, the structure, a scenario, and a step's parameters."""
 
 
 class _NestingTooDeepError(Exception):
@@ -56,48 +34,59 @@ class RawDocument(Struct, frozen=True):
     data: Any
     origin: Origin
 
+    def as_typed(self, is_text: Callable[[Path], bool]) -> Any:
+        """Return the data with the text that was typed in place of the numbers and booleans at the chosen paths."""
+
+        def convert(value: Any, path: Path) -> Any:
+            if isinstance(value, dict):
+                return {key: convert(child, (*path, key)) for key, child in value.items()}
+            if isinstance(value, list):
+                return [convert(child, (*path, index)) for index, child in enumerate(value)]
+            spelling = self.origin.spellings.get(path)
+            return spelling.text if spelling is not None and is_text(path) else value
+
+        return convert(self.data, ())
+
+
+def validate_with_typed_text[T](read_and_validate: Callable[[Problems], T]) -> tuple[T, Problems]:
+    """Return the result and the problems of a function that calls `read_yaml` and validates its documents.
+
+    If it finds numbers in fields for text, it is called again, and `read_yaml` then returns those as they were typed.
+    The data thus stays plain, and a peer that receives it as JSON sees the same text.
+    """
+    text_scalars: set[Spelling] = set()
+    for _ in range(_MAX_VALIDATIONS):
+        known_count = len(text_scalars)
+        problems = Problems(text_scalars=text_scalars)
+        result = read_and_validate(problems)
+        if len(text_scalars) == known_count:
+            break
+    return result, problems
+
 
 def read_yaml(
     text: str, file: str, problems: Problems, known_fields: Collection[str] | None = None
 ) -> list[RawDocument]:
-    """Return the non-empty YAML documents in `text` that can be parsed. Errors are added to `problems`.
+    """Return the non-empty documents in YAML or JSON that can be parsed. Errors are added to `problems`.
 
     Args:
         known_fields: The top-level fields of the expected kind of file. If the text has none of them, errors quote
             nothing from it, because a link may have led to an unrelated file that holds a secret.
     """
-    unprintable_match = yaml.reader.Reader.NON_PRINTABLE.search(text)
-    if unprintable_match is not None:
-        line = text.count("\n", 0, unprintable_match.start()) + 1
-        actual = f"the control character U+{ord(unprintable_match.group()):04X}"
-        problems.add(Origin(file, {(): line}), (), actual, InvalidSyntax("text in YAML"))
-        return []
-    builder = _DocumentBuilder(file, Problems())
+    builder = _DocumentBuilder(file, Problems(text_scalars=problems.text_scalars))
     syntax_problems = Problems()
     try:
-        for event in (events := iter(yaml.parse(text, Loader=_LOADER))):
+        for event in (events := parse_events(text, file)):
             if isinstance(event, yaml.DocumentStartEvent):
                 builder.read_document(events)
-    except yaml.MarkedYAMLError as error:
-        mark = error.problem_mark or error.context_mark
-        line = mark.line + 1 if mark is not None else 1
-        actual = f"invalid YAML ({error.problem or error.context})"
-        expected = "a YAML document: check the indentation"
-        if "cannot start any token" in actual and text.split("\n")[line - 1].lstrip(" ").startswith("\t"):
-            actual = "a tab"
-            expected = "spaces: YAML does not allow tabs at the beginning of a line"
-        violation: Violation = InvalidSyntax(expected)
-        if "maximum nesting depth" in actual:  # The scanner looks ahead, so it can reach its own limit first.
-            actual = f"more than {limits.MAX_DOCUMENT_DEPTH} levels"
-            violation = SizeLimitExceeded("a less deeply nested document")
-        syntax_problems.add(Origin(file, {(): line}), (), actual, violation)
+    except TooDeepError as error:
+        actual = f"more than {limits.MAX_DOCUMENT_DEPTH} levels"
+        syntax_problems.add(Origin(file, {(): error.line}), (), actual, SizeLimitExceeded(error.expected))
+    except TextSyntaxError as error:
+        syntax_problems.add(Origin(file, {(): error.line}), (), error.found, InvalidSyntax(error.expected))
         # Drop the documents that are not mappings. A scalar or list that was parsed before the syntax error is probably
         # just the beginning of the broken document.
         builder.documents = [document for document in builder.documents if isinstance(document.data, dict)]
-    except yaml.YAMLError as error:
-        syntax_problems.add(
-            Origin(file, {(): 1}), (), f"invalid YAML ({str(error).splitlines()[0]})", InvalidSyntax("a YAML document")
-        )
     except _NestingTooDeepError:
         pass
     content_problems = builder.problems.recorded
@@ -119,12 +108,14 @@ class _DocumentBuilder(Struct):
     top_level_fields: set[str] = field(default_factory=set)
     _lines: dict[Path, int] = field(default_factory=dict)
     _unreadable_paths: set[Path] = field(default_factory=set)
+    _spellings: dict[Path, Spelling] = field(default_factory=dict)
     _origin: Origin = field(default_factory=lambda: Origin(""))
 
     def read_document(self, events: Iterator[Any]) -> None:
         self._lines = {}
         self._unreadable_paths = set()
-        self._origin = Origin(self.file, self._lines, self._unreadable_paths)
+        self._spellings = {}
+        self._origin = Origin(self.file, self._lines, self._unreadable_paths, spellings=self._spellings)
         event = next(events)
         self._lines[()] = event.start_mark.line + 1
         data = self._read_value(event, events, ())
@@ -150,7 +141,7 @@ class _DocumentBuilder(Struct):
                 path, f"the tag {str(event.tag)[:40]}", InvalidSyntax("the value alone (tags are not supported)")
             )
         if isinstance(event, yaml.ScalarEvent):
-            return event.value if event.style else self._resolve_scalar(event.value, path)
+            return event.value if event.style else self._resolve_scalar(event, path)
         if len(path) >= limits.MAX_DOCUMENT_DEPTH:
             self._report(
                 path[:4],
@@ -186,18 +177,9 @@ class _DocumentBuilder(Struct):
         return mapping
 
     def _read_key(self, event: Any, events: Iterator[Any], path: Path, line: int) -> str | None:
-        """Read a mapping key. Report it and return None if it is not a string."""
+        """Read a mapping key. Report it and return None if it is not a plain or quoted scalar."""
         if isinstance(event, yaml.ScalarEvent) and event.tag is None and event.anchor is None:
-            scalar = event.value if event.style else self._resolve_scalar(event.value, (*path, event.value))
-            if isinstance(scalar, str):
-                return scalar
-            self._report_at_line(
-                line,
-                path,
-                f"{format_value(scalar)} as the name of a field",
-                InvalidSyntax(f'text, in quotes: "{event.value}"'),
-            )
-            return None
+            return str(event.value)
         key_path = (*path, f"(line {line})")
         value = self._read_value(event, events, key_path)
         if not isinstance(event, yaml.ScalarEvent | yaml.AliasEvent):
@@ -210,28 +192,23 @@ class _DocumentBuilder(Struct):
             self._unreadable_paths.add(path)
         return None
 
-    def _resolve_scalar(self, text: str, path: Path) -> Any:
-        """Return the value of an unquoted scalar according to YAML 1.2."""
-        if text in _KEYWORD_VALUES:
-            return _KEYWORD_VALUES[text]
-        if len(text) > _MAX_NUMBER_CHARS:
-            if _FLOAT.fullmatch(text) or _HEXADECIMAL.fullmatch(text) or _OCTAL.fullmatch(text):
-                self._report_unreadable(
-                    path,
-                    f"a number of {len(text)} digits",
-                    SizeLimitExceeded(f"a number of at most {_MAX_NUMBER_CHARS} digits"),
-                )
-                return None
-            return text
-        if _INTEGER.fullmatch(text):
-            return int(text)
-        if _OCTAL.fullmatch(text) or _HEXADECIMAL.fullmatch(text):
-            return int(text, 0)
-        if _FLOAT.fullmatch(text):
-            return float(text)
-        if _INFINITY.fullmatch(text):
-            return float(text.replace(".", ""))
-        return text
+    def _resolve_scalar(self, event: Any, path: Path) -> Any:
+        """Return the value of an unquoted scalar."""
+        spelling = Spelling(self.file, event.start_mark.index, event.value)
+        if spelling in self.problems.text_scalars:
+            return spelling.text
+        try:
+            value = resolve_scalar(spelling.text)
+        except OverflowError:
+            self._report_unreadable(
+                path,
+                f"a number of {len(spelling.text)} digits",
+                SizeLimitExceeded(f"a number of at most {MAX_NUMBER_CHARS} digits, or a text in quotes"),
+            )
+            return None
+        if isinstance(value, int | float):
+            self._spellings[path] = spelling
+        return value
 
     def _report_duplicate_key(self, path: Path, line: int) -> None:
         first_line = self._lines.get(path, 0)

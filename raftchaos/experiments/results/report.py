@@ -204,9 +204,16 @@ class ReportedNode(ApiObject, frozen=True):
     """The raftchaos version that the node runs."""
 
 
+FORMAT_VERSION: Final = 1
+"""The version of the JSON form of reports. New fields do not raise it."""
+
+
 class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """The report of a task."""
 
+    # A plain default would be left out of the JSON.
+    format_version: int = field(default_factory=lambda: FORMAT_VERSION)
+    """The version of this format. The reports of 0.4.0 name none, and have version 1."""
     task: TaskView
     """The task with every step, run and effect, including those that the cluster omits from the stored task."""
     summary: str

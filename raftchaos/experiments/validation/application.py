@@ -17,7 +17,7 @@ from typing import Any, Final, TypeGuard
 from msgspec.structs import replace
 
 from raftchaos.common import limits
-from raftchaos.common.schema.errors import Location, Origin, Path, Problems, format_value
+from raftchaos.common.schema.errors import Location, Path, Problems, format_value
 from raftchaos.common.schema.violations import InvalidValue, UnknownReference
 from raftchaos.common.schema.yaml_loader import RawDocument
 from raftchaos.probes.spec.application import EVERY_REQUEST
@@ -94,8 +94,8 @@ class _Expansion:
             actual = f"no probe or load that uses {self._application.origin.file}"
             expected = f'a probe with a `request`, such as {{request: "{EVERY_REQUEST}"}}'
             self._problems.add(origin, ("spec", "steadyState"), actual, InvalidValue(expected))
-        expanded_origin = Origin(
-            origin.file, origin.lines, origin.unreadable_paths | self._unreadable_paths, self._sources
+        expanded_origin = replace(
+            origin, unreadable_paths=origin.unreadable_paths | self._unreadable_paths, sources=self._sources
         )
         return RawDocument({**self._experiment.data, "spec": spec}, expanded_origin)
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -30,7 +31,7 @@ from raftchaos.common.schema.errors import (
     invalid_document_error,
 )
 from raftchaos.common.schema.violations import InvalidSyntax, InvalidValue, MissingField, NotAChoice, SizeLimitExceeded
-from raftchaos.common.schema.yaml_loader import RawDocument, read_yaml
+from raftchaos.common.schema.yaml_loader import RawDocument, read_yaml, validate_with_typed_text
 from raftchaos.experiments.spec.documents import ChaosOrchestration
 from raftchaos.experiments.spec.schedule import ScheduleSpec
 from raftchaos.experiments.spec.variables import FROM_ENVIRONMENT_KEY, VariableOverrides, apply_overrides
@@ -104,13 +105,12 @@ def load_files(
         InvalidDocument: Any file has a problem. The error names environment variables, but never shows their values.
     """
     files = list(files)
-    problems = Problems()
-    documents = _load_and_validate(files, overrides, application_files, problems)
+    documents, problems = validate_with_typed_text(partial(_load_and_validate, files, overrides, application_files))
     if problems.recorded and overrides.environment:
         # Environment variables may hold secrets, so error messages must not reveal their values. Load the files again
         # with a placeholder for each value. A problem that differs between the two loads depends on a real value, and
         # is redacted. That includes its `found` field, which describes the invalid value.
-        problems_with_placeholders = Problems()
+        problems_with_placeholders = Problems(text_scalars=problems.text_scalars)
         _load_and_validate(
             files,
             VariableOverrides(overrides.settings, {name: f"${name}" for name in overrides.environment}),
@@ -206,7 +206,7 @@ def _load_application(file: str, files: ApplicationFiles, referrer: Origin, prob
         problems.add(referrer, reference_path, f"that {error.message}", InvalidValue("a file with an Application"))
         return None
     # The file's problems are collected separately, because `problems` ignores those that it already contains.
-    own_problems = Problems()
+    own_problems = Problems(text_scalars=problems.text_scalars)
     applications = [
         document
         for document in _read_file(file, text, own_problems)

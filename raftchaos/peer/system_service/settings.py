@@ -11,9 +11,10 @@ from typing import Any, Final
 import psutil
 import yaml
 
-from raftchaos.common.errors import UsageError
+from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.common.network.address import DEFAULT_API, format_address, is_loopback, is_wildcard, parse_address
-from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, default_name
+from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, default_name, parse_config
+from raftchaos.peer.system_service.unit import CONFIG_FILE
 
 _DEFAULT_ROUTE_DESTINATIONS: Final = ("203.0.113.1:1", "[2001:db8::1]:1")
 """Addresses that are reserved for documentation (RFC 5737 and 3849), so that only a default route leads to them."""
@@ -91,12 +92,12 @@ def _is_reachable_by_others(ip: str) -> bool:
 
 def config_text(old_text: str, settings: Mapping[str, Any]) -> str:
     """Return a configuration file with these settings. If they only add to the old file, its comments are kept."""
-    old_settings = yaml.safe_load(old_text) or {}
+    old_settings = parse_config(old_text, CONFIG_FILE)
     additions = {key: value for key, value in settings.items() if key not in old_settings}
     extended_text = "".join(f"{line}\n" for line in old_text.splitlines())
     if additions:
         extended_text += yaml.safe_dump(additions, sort_keys=False)
-    with contextlib.suppress(yaml.YAMLError):  # Nothing can be appended to a file in the style of JSON.
-        if yaml.safe_load(extended_text) == settings:
+    with contextlib.suppress(InvalidDocument):  # Nothing can be appended to a file in the style of JSON.
+        if parse_config(extended_text, CONFIG_FILE) == settings:
             return extended_text
     return yaml.safe_dump(dict(settings), sort_keys=False)

@@ -139,7 +139,7 @@ FormFields = Annotated[
         Text,
         Annotated[
             Annotated[str, Meta(max_length=limits.MAX_PROBE_TEXT_LENGTH)] | SecretReference,
-            ErrorMessage("text (in quotes), or {valueFrom: NAME}"),
+            ErrorMessage("text, or {valueFrom: NAME}"),
             SECRET_OR_NAME,
         ],
     ],

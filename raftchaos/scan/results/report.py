@@ -18,6 +18,8 @@ from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.results.finding_details import FindingDetails
 
+_FORMAT_VERSION_OF_0_4: Final = 4
+"""The version of a report that names none."""
 FORMAT_VERSION: Final = 4
 """The version of the JSON form. It is raised if a field is removed or changes its meaning, but not if one is added."""
 
@@ -179,7 +181,7 @@ class Ending(ApiObject, frozen=True, kw_only=True):
 class ScanReport(ApiObject, frozen=True, kw_only=True):
     """The report of a scan."""
 
-    format_version: int
+    format_version: int = _FORMAT_VERSION_OF_0_4
     verdict: Verdict
     """`failed` if a finding is new, `inconclusive` if a reason prevents a pass, and else `passed`."""
     summary: str

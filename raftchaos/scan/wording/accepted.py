@@ -23,12 +23,15 @@ from raftchaos.scan.results.scan_result import Finding, ScanResult
 from raftchaos.scan.results.verdict import REASON_PREFIXES, Policy, decide
 from raftchaos.scan.wording.reasons import describe_reason
 
+FORMAT_VERSION: Final = 1
+"""The file's `version`. The files of 0.4.0 name none, and have this one."""
 _REPAIR_HINT: Final = "correct the file, or delete it and create it again with --update-accepted"
 
 
 class _AcceptedFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     accepted: tuple[AcceptedEntry, ...] | None
     """None if the last entry has been deleted by hand."""
+    version: int = FORMAT_VERSION
 
 
 def parse_accepted(text: str, file: str) -> tuple[AcceptedEntry, ...]:
@@ -36,7 +39,7 @@ def parse_accepted(text: str, file: str) -> tuple[AcceptedEntry, ...]:
 
     Raises:
         InvalidDocument: The text is not valid YAML.
-        UsageError: The text does not have the expected structure, or has a fingerprint of a former check.
+        UsageError: The text does not have the expected structure, or has an unknown version.
     """
     problems = Problems()
     documents = read_yaml(text, file, problems, known_fields=["accepted"])
@@ -44,8 +47,17 @@ def parse_accepted(text: str, file: str) -> tuple[AcceptedEntry, ...]:
     # The keys are not quoted, because a link may have led to an unrelated file that holds a secret.
     if any(isinstance(raw.data, dict) and raw.data and "accepted" not in raw.data for raw in documents):
         raise UsageError(f"{file} is not a valid list of accepted findings: it has no `accepted`", hint=_REPAIR_HINT)
+    for document in documents:
+        version = document.data.get("version", FORMAT_VERSION) if isinstance(document.data, dict) else FORMAT_VERSION
+        if str(version) != str(FORMAT_VERSION):
+            raise UsageError(
+                f"{file} has the version {version!r:.20}, expected {FORMAT_VERSION}",
+                hint="use the release of raftchaos that wrote it, or a later one",
+            )
     try:
-        contents = [msgspec.convert(document.data, _AcceptedFile) for document in documents]
+        contents = [
+            msgspec.convert(document.as_typed(lambda _: True), _AcceptedFile, strict=False) for document in documents
+        ]
     except msgspec.ValidationError as error:
         raise UsageError(f"{file} is not a valid list of accepted findings: {error}", hint=_REPAIR_HINT) from None
     return tuple(entry for content in contents for entry in content.accepted or ())
@@ -117,4 +129,4 @@ def accepted_document(accepted: Sequence[AcceptedEntry]) -> dict[str, Any]:
         if entry.requests:
             item["requests"] = list(entry.requests)
         items.append(item)
-    return {"accepted": items}
+    return {"version": FORMAT_VERSION, "accepted": items}

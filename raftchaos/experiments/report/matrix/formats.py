@@ -10,7 +10,7 @@ from raftchaos.experiments.report.document import experiment_section
 from raftchaos.experiments.report.junit import MissingReport, experiment_suite
 from raftchaos.experiments.report.matrix import text
 from raftchaos.experiments.results.dependency_matrix import MatrixCell
-from raftchaos.experiments.results.report import TaskReport
+from raftchaos.experiments.results.report import FORMAT_VERSION, TaskReport
 from raftchaos.reports.document import BulletList, Document, Section, Span, Strong, Text, with_code_spans
 from raftchaos.reports.junit import STATUS_BY_VERDICT, Case, Result, Status, Suite
 from raftchaos.reports.writers import render_format
@@ -21,7 +21,7 @@ def render(cells: Sequence[MatrixCell], reports: Sequence[TaskReport | MissingRe
     task_reports = [report for report in reports if isinstance(report, TaskReport)]
     return render_format(
         form,
-        build_data=lambda: {"matrix": cells, "reports": task_reports},
+        build_data=lambda: {"formatVersion": FORMAT_VERSION, "matrix": cells, "reports": task_reports},
         build_document=lambda: _document(cells, task_reports),
         build_suites=lambda: [_matrix_suite(cells), *(_suite_of(report, cells) for report in reports)],
     )

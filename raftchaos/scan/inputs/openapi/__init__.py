@@ -1,6 +1,7 @@
 """The requests of a service, as its OpenAPI 3 or Swagger 2 document describes them. Nothing here performs I/O.
 
-- `document` parses it, and selects its *operations*: one for each method of each path.
+- `loader` turns its JSON or YAML into plain data.
+- `document` interprets that, and selects its *operations*: one for each method of each path.
 - `nouns` compares the names of collections, parameters and fields.
 - `values` lists plausible values for a schema, and `drafts` builds the request for an operation from them.
 - `encoding` turns a draft into an HTTP request.

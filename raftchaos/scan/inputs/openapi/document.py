@@ -16,12 +16,12 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
-import yaml
-
 from raftchaos.common.errors import UsageError
+from raftchaos.common.schema.syntax import TextSyntaxError
 from raftchaos.probes.catalog.base import is_loopback_host, is_url
 from raftchaos.probes.spec.http_requests import split_origin
 from raftchaos.scan.inputs.declared_requests import SAFE_METHODS
+from raftchaos.scan.inputs.openapi.loader import load
 
 MAX_DOCUMENT_BYTES: Final = 16 * 1024 * 1024
 """The size of the largest document that is read. The descriptions of large public APIs have about ten megabytes."""
@@ -29,10 +29,10 @@ PATH_VARIABLE: Final = re.compile(r"\{([^{}]*)\}")
 _MAX_OPERATIONS: Final = 1_000
 """The number of operations that may be selected. The report names each of them."""
 _MAX_MERGED_SCHEMAS: Final = 200
-"""The number of references and parts that one schema may consist of. Schemas and YAML aliases can be recursive."""
+"""The number of references and parts that one schema may consist of. Schemas can be recursive."""
 _MAX_LABEL_LENGTH: Final = 1_000
+_VERSION_FIELD: Final = re.compile(r"""(?:^|[{,])\s?[ \t]*["']?(?:openapi|swagger)["']? *:""", re.MULTILINE)
 _METHODS: Final = ("get", "head", "post", "put", "patch", "delete")
-_YAML_LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 Json = Mapping[str, Any]
 
@@ -146,18 +146,19 @@ def parse_document(content: bytes | str, source: str) -> Document:
     """Parse a document in JSON or YAML. `source` is its name in error messages.
 
     Raises:
-        UsageError: The content is too large, or is no OpenAPI or Swagger document.
+        UsageError: The content is too large or invalid, or is no OpenAPI or Swagger document.
     """
     if len(content) > MAX_DOCUMENT_BYTES:
         raise UsageError(f"{source} has more than {MAX_DOCUMENT_BYTES:,} bytes")
+    text = content if isinstance(content, str) else content.decode(json.detect_encoding(content), errors="replace")
+    version_field = _VERSION_FIELD.search(text)
+    if version_field and text.startswith("\N{NO-BREAK SPACE}", version_field.end()):
+        raise UsageError(f"{source} has no-break spaces after its colons", hint="replace them with plain spaces")
     try:
-        try:
-            document = json.loads(content)
-        except ValueError:
-            document = yaml.load(content, Loader=_YAML_LOADER)
-    except yaml.YAMLError, ValueError, RecursionError:
-        document = None
-    document = as_mapping(document)
+        # The syntax errors of another kind of file, such as a web page, would not help.
+        document = as_mapping(load(text, source)) if version_field else {}
+    except TextSyntaxError as error:
+        raise UsageError(f"{source}:{error.line}: {error}") from None
     if not ("openapi" in document or "swagger" in document) or not as_mapping(document.get("paths")):
         raise UsageError(
             f"{source} is not an OpenAPI 3 or Swagger 2 document with paths",

@@ -14,7 +14,7 @@ import yaml
 
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument
-from raftchaos.common.schema import yaml_loader
+from raftchaos.common.schema import syntax
 from raftchaos.common.schema.errors import MAX_PROBLEMS_SHOWN, closest_match
 from raftchaos.experiments.validation.loader import check_size, load_documents, load_files
 from raftchaos.faults.spec.registry import FAULTS
@@ -46,7 +46,7 @@ def problems_of(text: str | bytes, source: str = "test.yaml") -> list[dict[str, 
 CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
     ("empty file", "", "(document)", 1, "missing-field", "an empty file", None),
     ("only comments", "# nothing\n\n---\n", "(document)", 1, "missing-field", "an empty file", None),
-    ("not YAML", "spec: [1, 2\nkind: }", "(document)", 2, "invalid-syntax", "invalid YAML", None),
+    ("not YAML", "spec: [1, 2\nkind: }", "(document)", 1, "invalid-syntax", "a [ that is not closed", None),
     ("a tab", "spec:\n\t- 1\n", "(document)", 2, "invalid-syntax", "a tab", None),
     ("binary", b"\x89PNG\r\n\x1a\n\x00\x00", "(document)", 1, "invalid-syntax", "the byte 0x89", None),
     ("binary in the middle", b"kind: x\n\xff\xfe", "(document)", 2, "invalid-syntax", "the byte 0xff", None),
@@ -103,7 +103,7 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
         None,
     ),
     ("long name", HEAD.replace("test", "x" * 64) + STEP, "metadata.name", 3, "invalid-value", "at most 63", None),
-    ("name a number", HEAD.replace("test", "5") + STEP, "metadata.name", 3, "wrong-type", "text", None),
+    ("name a list", HEAD.replace("test", "[5]") + STEP, "metadata.name", 3, "wrong-type", "text", None),
     ("no spec", HEAD, "spec", 1, "missing-field", "nothing", None),
     ("empty spec", HEAD + "spec:", "spec", 4, "wrong-type", "nothing (null)", None),
     ("no steps", HEAD + "spec: {}", "spec.steps", 4, "missing-field", "nothing", None),
@@ -480,8 +480,8 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
         None,
     ),
     (
-        "label a number",
-        HEAD + STEP + "  targetNodes: {selector: {zone: 1}}",
+        "label a mapping",
+        HEAD + STEP + "  targetNodes: {selector: {zone: {a: 1}}}",
         "spec.targetNodes.selector.zone",
         8,
         "wrong-type",
@@ -832,10 +832,10 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
     (
         "a number as a field",
         HEAD + STEP + "      5: a",
-        "spec.steps[0]",
+        "spec.steps[0].5",
         8,
-        "invalid-syntax",
-        "as the name of a field",
+        "unknown-field",
+        "an unknown field",
         None,
     ),
     (
@@ -912,7 +912,7 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
 def either_parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Run a test with the C parser, and with the Python parser that is its fallback."""
     if request.param == "Python":
-        monkeypatch.setattr(yaml_loader, "_LOADER", yaml.SafeLoader)
+        monkeypatch.setattr(syntax, "_LOADER", yaml.SafeLoader)
 
 
 @pytest.mark.usefixtures("either_parser")

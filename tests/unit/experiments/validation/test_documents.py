@@ -15,7 +15,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import from_plain, pack, to_plain, unpack
-from raftchaos.common.schema import yaml_loader
+from raftchaos.common.schema import syntax, yaml_loader
 from raftchaos.common.schema.errors import Problems
 from raftchaos.experiments.spec.documents import ChaosOrchestration, ChaosScenario
 from raftchaos.experiments.state.resolved import OnNoTargets, ResolvedOrchestration, SafetyLimits, seed_of_name
@@ -166,7 +166,7 @@ def test_a_health_limit_is_accepted_for_short_steps() -> None:
 @pytest.mark.parametrize("parser", ["C", "Python"])
 def test_plain_scalars_follow_yaml_1_2(parser: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if parser == "Python":
-        monkeypatch.setattr(yaml_loader, "_LOADER", yaml.SafeLoader)
+        monkeypatch.setattr(syntax, "_LOADER", yaml.SafeLoader)
     text = (
         "a: [yes, no, on, off, y, 1:30, 2001-01-01, 1_000, '5', \"true\", =, .5e, 0b1]\n"
         "b: [true, False, TRUE, null, ~, null, 007, -5, +5, 0o17, 0x1F, 1., .5, 1e3, -1.5E-2, .inf, -.inf]\n"

@@ -190,7 +190,7 @@ def test_a_secret_is_sent_only_to_a_verified_host(parameters: dict[str, Any], ex
     assert expected in problem_text(type="http", parameters={"headers": SECRET_HEADERS, **parameters})
 
 
-@pytest.mark.parametrize("name", ["../token", "a/b", "", ".", 5, {}])
+@pytest.mark.parametrize("name", ["../token", "a/b", "", ".", [5], {}])
 def test_a_secret_is_a_file_in_the_folder_of_its_host(name: object) -> None:
     text = problem_text(type="http", parameters={**URL, "headers": {"Authorization": {"valueFrom": name}}})
     assert "or {valueFrom: NAME}" in text
