@@ -8,9 +8,9 @@ Modules defer slow imports to the functions that need them, because imports take
 - `commands` has one module for each top-level command, and `views` formats their output.
 - `options`, `timeparse` and `completion` parse and complete arguments; `init_prompts` asks the questions of `init`.
 - `connection` calls a peer, and `contexts` stores the credentials for those calls.
-- `files` reads experiments and writes reports; `csv_readings` reads time series.
 - `series_source`, `prometheus_series` and `series_results` load and analyze the series that `analytics` is given.
 - `prometheus_server` lets a command query Prometheus without a peer.
+- `files` reads experiments and writes reports; `csv_input` reads time series, and `csv_scores` writes their scores.
 - `runner` submits experiments, waits for them, and cancels them when the command is interrupted.
 - `captured_command` runs the program of `raftchaos exec` in the foreground.
 - `local_peer` starts a peer in the background for a user who has no cluster.

@@ -6,19 +6,17 @@ A series is a metric that a peer has recorded, a CSV file, or a PromQL range que
 from __future__ import annotations
 
 import functools
-import itertools
 import math
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from raftchaos.cli.completion import complete_node
-from raftchaos.cli.csv_readings import parse_readings
-from raftchaos.cli.files import open_input
+from raftchaos.cli.csv_input.cells import Notation
+from raftchaos.cli.csv_input.options import notation_options
 from raftchaos.cli.options import header_option
 from raftchaos.cli.timeparse import format_span, parse_time_option, span_seconds
 from raftchaos.cli.views.output import print_note
@@ -29,7 +27,7 @@ if TYPE_CHECKING:
 
 _PROMETHEUS_DEFAULT_SECONDS: Final = 28 * 86_400  # A weekly season needs more than two weeks.
 _PROMETHEUS_DEFAULT_STEPS: Final = 10_000
-_DATE_AS_NUMBER: Final = re.compile(r"(1\d|20)\d\d((0[1-9]|1[0-2])([0-3]\d)?)?")
+_FILE_SUFFIXES: Final = (".csv", ".tsv", ".txt")
 NODE_OPTION: Final = click.option(
     "--node",
     metavar="NAME",
@@ -53,6 +51,7 @@ class SeriesSource:
     """The node that has recorded the metric, or None for that of the peer that responds."""
     headers: Mapping[str, str] = field(default_factory=dict)
     """The headers of the requests to Prometheus."""
+    notation: Notation = field(default_factory=Notation)
 
     def __post_init__(self) -> None:
         if self.headers and self.prometheus_url is None:
@@ -62,22 +61,17 @@ class SeriesSource:
         if self.is_recorded and re.search(r"[(\[/]", self.name.partition("{")[0]):
             raise UsageError(
                 f"found {self.name!r:.100}, which is not the name of a recorded metric",
-                hint="add --prometheus URL for a PromQL query; the name of a file must end in .csv",
+                hint="add --prometheus URL for a PromQL query; the name of a file must end in .csv, .tsv or .txt",
             )
 
     @property
     def is_recorded(self) -> bool:
         """Whether the series is a metric of a peer."""
-        return self.prometheus_url is None and self.name != "-" and not self.name.lower().endswith(".csv")
+        return self.prometheus_url is None and self.name != "-" and not self.name.lower().endswith(_FILE_SUFFIXES)
 
     def load(self) -> list[ExternalSeries]:
         """Read the file, or run the query. Raises UsageError if that fails or its result is ambiguous."""
-        from raftchaos.analytics.external import ExternalSeries
-
-        if self.prometheus_url is not None:
-            return self._query(self.prometheus_url)
-        name = "the input" if self.name == "-" else self.name
-        return [ExternalSeries(name, self._read_file(), self.step, self.periods)]
+        return self._read_file() if self.prometheus_url is None else self._query(self.prometheus_url)
 
     def _query(self, url: str) -> list[ExternalSeries]:
         import asyncio
@@ -94,37 +88,34 @@ class SeriesSource:
             print_note(f"Using a step of {format_span(step)}, because Prometheus has no finer data for this query.")
         return [ExternalSeries(name, readings, step, self.periods) for name, readings in readings_by_name.items()]
 
-    def _read_file(self) -> list[tuple[float, float]]:
+    def _read_file(self) -> list[ExternalSeries]:
+        from raftchaos.analytics.external import ExternalSeries
         from raftchaos.analytics.forecasts.imputation import MAX_STEPS
+        from raftchaos.cli.csv_input.series import check_single_series, read_file
 
         start = -math.inf if self.start is None else self.start
         end = math.inf if self.end is None else self.end
-        with open_input(Path(self.name)) as stream:
-            in_range = ((row.time, row.value) for row in parse_readings(stream, self.name) if start <= row.time < end)
-            readings = list(itertools.islice(in_range, MAX_STEPS + 1))
-        if len(readings) > MAX_STEPS:
-            raise UsageError(
-                f"{self.name} has more than {MAX_STEPS:,} rows", hint="select a time range with --since and --until"
-            )
-        if not readings and (self.start, self.end) != (None, None):
+        selected = {
+            series.name: [reading for reading in series.readings if start <= reading.time < end]
+            for series in read_file(self.name, self.notation)
+        }
+        if not any(selected.values()):
             raise UsageError(
                 f"{self.name} has no rows in the selected time range",
                 hint="set --since and --until to times in the file",
             )
-        self._refuse_ambiguous([timestamp for timestamp, _ in readings])
-        return readings
-
-    def _refuse_ambiguous(self, times: Sequence[float]) -> None:
-        if times and all(_DATE_AS_NUMBER.fullmatch(f"{timestamp:.15g}") for timestamp in times):
-            raise UsageError(
-                f"the times in {self.name}, such as {times[0]:.0f}, could be dates or seconds since 1970",
-                hint="write dates as 2026-01-31",
-            )
-        if times and self.step is None and len(times) >= 2 * len(set(times)):
-            raise UsageError(
-                f"{self.name} has {len(times):,} rows for {len(set(times)):,} times, so it may hold several series",
-                hint="keep the rows of one series, or give --step to average the rows of each step",
-            )
+        for name, readings in selected.items():
+            if len(readings) > MAX_STEPS:
+                raise UsageError(
+                    f"{name} has more than {MAX_STEPS:,} rows", hint="select a time range with --since and --until"
+                )
+            if self.step is None:
+                hint = "give each series its own column, or give --step to average the rows of each step"
+                check_single_series(name, readings, hint)
+        return [
+            ExternalSeries(name, [(reading.time, reading.value) for reading in readings], self.step, self.periods)
+            for name, readings in selected.items()
+        ]
 
 
 def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], Callable[..., None]]:
@@ -159,6 +150,7 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
             help="Length of a season, such as 24h or 1y; repeatable (default: detected).",
         )
         @NODE_OPTION
+        @notation_options
         @functools.wraps(command)
         def with_source(
             *,
@@ -170,6 +162,7 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
             step: float | None,
             periods: tuple[float, ...],
             node: str | None,
+            notation: Notation,
             **others: Any,
         ) -> None:
             start = parse_time_option(since, "--since")
@@ -189,6 +182,7 @@ def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], 
                     step=int(step) if step else None,
                     periods=periods,
                     node=node,
+                    notation=notation,
                     headers=headers,
                 )
                 for name in dict.fromkeys(names or ("",))

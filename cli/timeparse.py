@@ -1,4 +1,4 @@
-"""Parsing of timestamps (ISO 8601, or seconds or milliseconds since the epoch) and of spans of time."""
+"""Parsing of timestamps (ISO 8601, or a number since the epoch) and of spans of time."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from raftchaos.common.errors import UsageError
 
 _CALENDAR_UNITS: Final = {"y": 12 * MONTH_SECONDS, "mo": MONTH_SECONDS, "w": 7 * 86_400}
 _MAX_EPOCH_SECONDS = 1e11
-"""The threshold above which a number is read as milliseconds instead of seconds.
+"""The threshold above which a number is read in the next smaller unit.
 
 As seconds, this value is in the year 5138. As milliseconds, it is in 1973.
 """
@@ -29,10 +29,15 @@ def parse_timestamp(text: str) -> float:
     except ValueError:
         moment = datetime.fromisoformat(f"{text}-01" if re.fullmatch(r"\d{4}-\d\d", text) else text)
         return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
-    seconds = number if abs(number) < _MAX_EPOCH_SECONDS else number / 1000
-    if not abs(seconds) < _MAX_EPOCH_SECONDS:
-        raise ValueError(text)
-    return seconds
+    return epoch_seconds(number)
+
+
+def epoch_seconds(number: float) -> float:
+    """Convert seconds, milliseconds, microseconds or nanoseconds since the epoch into seconds. Raises `ValueError`."""
+    for per_second in (1, 1e3, 1e6, 1e9):
+        if abs(number / per_second) < _MAX_EPOCH_SECONDS:
+            return number / per_second
+    raise ValueError(number)
 
 
 def parse_time_option(text: str | None, option: str) -> float | None:

@@ -26,7 +26,8 @@ import numpy as np
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.anomalies.detector import ALARM_SCORE, Detector
 from raftchaos.analytics.anomalies.tail_score import DEFAULT_HISTORY_SIZE
-from raftchaos.cli.commands.analytics import parse_readings
+from raftchaos.cli.csv_input.cells import Notation
+from raftchaos.cli.csv_input.series import read_file
 
 _SCORER_OUTPUT = re.compile(r"standard score ([-\d.]+) at threshold ([-\d.e]+)")
 
@@ -88,8 +89,8 @@ def detect_all(data: Path, target: Path) -> float:
     cpu_seconds = 0.0
     count = 0
     for file in sorted(data.rglob("*.csv")):
-        with file.open("rb") as source:
-            rows = list(parse_readings(source, file.name))
+        (series,) = read_file(str(file), Notation())
+        rows = series.readings
         detector = Detector()
         started_at = time.process_time()
         scores = [detector.update(row.time, row.value) for row in rows]
@@ -97,7 +98,7 @@ def detect_all(data: Path, target: Path) -> float:
         count += len(rows)
         out = target / file.relative_to(data)
         out.parent.mkdir(parents=True, exist_ok=True)
-        lines = (f"{row.text},{score:.6f}\n" for row, score in zip(rows, scores, strict=True))
+        lines = (f"{row.time_text},{row.value_text},{score:.6f}\n" for row, score in zip(rows, scores, strict=True))
         out.write_text("timestamp,value,anomaly_score\n" + "".join(lines))
     return cpu_seconds / count * 1e6
 

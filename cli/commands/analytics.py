@@ -12,12 +12,11 @@ import dataclasses
 import math
 import os
 import shlex
-import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TextIO
+from typing import TYPE_CHECKING
 
 import click
 from msgspec.structs import replace
@@ -26,8 +25,7 @@ from raftchaos.analytics.results.recorded_metrics import format_number, is_recor
 from raftchaos.analytics.results.views import AnomalyType, InsightStatus, Limit, NoInsightReason
 from raftchaos.cli.completion import complete_task, with_task_id
 from raftchaos.cli.connection import call_peer
-from raftchaos.cli.csv_readings import HEADER, Reading, parse_readings
-from raftchaos.cli.files import open_input
+from raftchaos.cli.csv_input.options import notation_options
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.series_results import SeriesResult, analyze_each
 from raftchaos.cli.series_source import NODE_OPTION, SeriesSource, series_options
@@ -58,6 +56,7 @@ if TYPE_CHECKING:
         Impact,
         Trend,
     )
+    from raftchaos.cli.csv_input.cells import Notation
     from raftchaos.cli.views.output import TableContent
 
 _MISSING_DATA_LABELS = {"latency": "latency (needs requests older than 5 minutes)"}
@@ -438,9 +437,9 @@ def trend(sources: Sequence[SeriesSource], peers: str, output: str) -> None:
 def decompose(sources: Sequence[SeriesSource], output_file: Path | None, peers: str, output: str) -> None:
     """Split a series into trend, seasons and remainder. A season needs more than two of its periods.
 
-    The series is one of a peer's metrics (by default its last week), a .csv file of `timestamp,value` (`-` is standard
-    input), or with --prometheus a PromQL query (by default its last four weeks). Only the first needs a peer.
-    You can name several, and a query may return up to 100.
+    The series is one of a peer's metrics (by default its last week), a .csv file with a column of times (`-` is
+    standard input), or with --prometheus a PromQL query (by default its last four weeks). Only the first needs a peer.
+    You can name several, and a file or a query may have up to 100.
 
     A peer also answers for an objective: NAME selects all of its series, and NAME{label="value"} some of them.
 
@@ -500,48 +499,38 @@ for _command in (anomalies, insights, health, impact, forecast, trend, decompose
     type=click.Path(path_type=Path),
     help="Write the scores into this file instead of stdout.",
 )
-def detect(file: Path, output_file: Path | None) -> None:
-    """Score every row of FILE.csv (`timestamp,value`) from 0 to 1; 0.5 and above is an anomaly.
+@notation_options
+def detect(file: Path, output_file: Path | None, notation: Notation) -> None:
+    """Score every reading of FILE.csv from 0 to 1, where 0.5 and above is an anomaly.
 
-    Writes `timestamp,value,anomaly_score`, one row for each input row, in the same order. No score depends on a later
-    row, so the scores of a growing file do not change. `-` reads standard input.
+    Writes `timestamp,value,anomaly_score`, one row for each reading, in the file's order. If the file has several
+    series, a fourth column names them. No score depends on a later time, so the scores of a growing file do not change.
+    An incident raises one alarm, and another only if it gets clearly worse. `-` reads standard input.
 
     \b
     Example:
       raftchaos analytics detect requests.csv --output-file scores.csv
     """
-    with open_input(file) as source:
-        if output_file is None:
-            with checked_stdout() as target:
-                write_scores(parse_readings(source, str(file)), target)
-            return
-        temporary_file = output_file.with_name(f".{output_file.name}.{os.getpid()}")
-        try:
-            with open(temporary_file, "w", encoding="utf-8") as target:
-                write_scores(parse_readings(source, str(file)), target)
-            os.replace(temporary_file, output_file)
-        except OSError as error:
-            raise UsageError(
-                f"cannot write {output_file}: {error.strerror}", hint="name another file with --output-file"
-            ) from error
-        finally:
-            temporary_file.unlink(missing_ok=True)
+    from raftchaos.cli.csv_input.series import check_single_series, read_file
+    from raftchaos.cli.csv_scores import write_scores
 
-
-def write_scores(rows: Iterator[Reading], target: TextIO) -> None:
-    """Write each row with its anomaly score to `target`, and print the number of alarms on stderr."""
-    from raftchaos.analytics.anomalies.detector import ALARM_SCORE, Detector
-
-    detector = Detector()
-    alarm_count = 0
-    row_count = 0
-    for row in rows:
-        # Write the header with the first row, so that an input without valid rows produces no output.
-        if not row_count:
-            target.write(f"{HEADER},anomaly_score\n")
-        row_count += 1
-        anomaly_score = detector.update(row.time, row.value)
-        if anomaly_score >= ALARM_SCORE:
-            alarm_count += 1
-        target.write(f"{row.text},{anomaly_score:.6f}\n")
-    print(f"{row_count:,} rows, {alarm_count:,} with a score of {ALARM_SCORE} or more", file=sys.stderr)
+    all_series = read_file(str(file), notation)
+    for series in all_series:
+        check_single_series(
+            series.name, series.readings, hint="give each series its own column, and each row its own time"
+        )
+    if output_file is None:
+        with checked_stdout() as target:
+            write_scores(all_series, target)
+        return
+    temporary_file = output_file.with_name(f".{output_file.name}.{os.getpid()}")
+    try:
+        with open(temporary_file, "w", encoding="utf-8") as target:
+            write_scores(all_series, target)
+        os.replace(temporary_file, output_file)
+    except OSError as error:
+        raise UsageError(
+            f"cannot write {output_file}: {error.strerror}", hint="name another file with --output-file"
+        ) from error
+    finally:
+        temporary_file.unlink(missing_ok=True)

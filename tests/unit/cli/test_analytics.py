@@ -61,7 +61,8 @@ def test_missing_values_and_quoted_times_on_standard_input(raftchaos, monkeypatc
 
 @pytest.mark.parametrize(
     ("text", "line"),
-    [("1,2\n2,3\n", 1), ("time,a,b\n", 1), (HEADER + "a,1\n", 2), (HEADER + "1,2\n2\n", 3), (HEADER + "7" * 70_000, 2)],
+    [("time,a,b\n", 1), (HEADER + "a,1\n", 2), (HEADER + "1,2\n2,3,4\n", 3), (HEADER + "7" * 70_000, 2)],
+    ids=["no rows", "no time", "too wide", "long line"],
 )
 def test_bad_files_are_refused_and_leave_nothing(raftchaos, tmp_path: Path, text: str, line: int) -> None:  # type: ignore[no-untyped-def]
     file = tmp_path / "data.csv"
@@ -71,7 +72,7 @@ def test_bad_files_are_refused_and_leave_nothing(raftchaos, tmp_path: Path, text
     assert [path.name for path in tmp_path.iterdir()] == ["data.csv"]
 
 
-def test_a_header_may_be_quoted_and_a_wrong_one_is_shown_as_text(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+def test_a_header_may_be_quoted_and_one_without_rows_is_shown_as_text(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
     file = tmp_path / "data.csv"
     file.write_text('"Timestamp", "value"\r\n"1","2"\r\n')
     assert raftchaos("analytics", "detect", str(file)).code == 0
@@ -130,7 +131,7 @@ def test_a_file_is_decomposed_without_a_peer(raftchaos, tmp_path: Path) -> None:
     assert refused.code == 2
     assert "it has 96 readings, and at least 337 are needed" in refused.err
     file.write_text(HEADER)
-    assert "it has 0 readings, and at least 10 are needed" in raftchaos("analytics", "decompose", str(file)).err
+    assert "expected rows with a time and a number" in raftchaos("analytics", "decompose", str(file)).err
 
 
 @pytest.mark.parametrize("frequency", ["MS", "ME", "QS"])
@@ -205,7 +206,7 @@ def test_a_long_forecast_has_longer_steps_and_names_the_time_of_a_limit(raftchao
 @pytest.mark.parametrize(
     ("times", "options", "message"),
     [
-        ([], [], "too short"),
+        ([], [], "expected rows with a time and a number"),
         (range(5), [], "too short"),
         (range(1900, 2000), [], "could be dates or seconds"),
         ([*range(50), *range(50)], [], "several series"),
@@ -216,7 +217,7 @@ def test_short_or_ambiguous_input_is_refused(  # type: ignore[no-untyped-def]
     raftchaos, tmp_path: Path, command: str, times: list[int], options: list[str], message: str
 ) -> None:
     file = tmp_path / "data.csv"
-    file.write_text(HEADER + "".join(f"{at},{at % 7}\n" for at in times))
+    file.write_text(HEADER + "".join(f"{at},{row % 7}\n" for row, at in enumerate(times)))
     result = raftchaos("analytics", command, str(file), *options)
     assert (result.code, message in result.err) == (2, True), result.err
 

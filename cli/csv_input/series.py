@@ -1,0 +1,244 @@
+"""Makes the series of a CSV file: one for each column of numbers, and for each label if the rows have labels."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from raftchaos.cli.csv_input.cells import CellError, Column, Notation
+from raftchaos.cli.csv_input.numbers import is_missing, is_number, parse_numbers, proven_mark
+from raftchaos.cli.csv_input.table import Table, Tables, read_tables
+from raftchaos.cli.csv_input.times import has_time_of_day, is_date, is_time_of_day, parse_times
+from raftchaos.cli.files import open_input
+from raftchaos.cli.views.output import print_note, sanitize
+from raftchaos.common.errors import UsageError
+
+MAX_FILE_BYTES: Final = 128 * 1024 * 1024
+MAX_SERIES: Final = 100
+_LABEL_NAME: Final = re.compile(
+    r"[_ ]*(?:series|metric|name|label|host|instance|node|server|job|pod|service|device|disk|mount|sensor|field)"
+    r"[_ ]?(?:name|point|id)?_*",
+    re.IGNORECASE,
+)
+_SAMPLE_CELLS: Final = 1_000
+_HOUR: Final = 3_600
+_DAY: Final = 86_400
+_STRAY_REPEAT_SHARE: Final = 0.01
+"""The share of times that may occur twice by accident, as when a collector has retried."""
+_MIN_RUN_ROWS: Final = 10
+"""Shuffled rows are almost never in order for this long."""
+
+
+class Reading(NamedTuple):
+    """A value, or NaN, at a time in seconds since the epoch, with the line and the text of both."""
+
+    time: float
+    value: float
+    line: int
+    time_text: str
+    value_text: str
+
+
+@dataclass
+class FileSeries:
+    """The readings of one series in the order of the file."""
+
+    name: str
+    readings: list[Reading] = field(default_factory=list)
+
+
+def read_file(file: str, notation: Notation) -> list[FileSeries]:
+    """Read all series of a file, or of standard input for `-`, and print what was converted or left out.
+
+    A single series is named after the file, and each of several after the file and its column.
+
+    Raises:
+        UsageError: The file cannot be read, or something in it is invalid or ambiguous.
+    """
+    name = "the input" if file == "-" else file
+    with open_input(Path(file)) as source:
+        data = source.read(MAX_FILE_BYTES + 1)
+    if len(data) > MAX_FILE_BYTES:
+        raise UsageError(f"{name} has more than {MAX_FILE_BYTES:,} bytes", hint="export a shorter time range")
+    try:
+        reader = _SeriesReader(read_tables(data), notation)
+        all_series = reader.read()
+    except CellError as error:
+        raise UsageError(f"{file}:{error.line}: {error}", hint=error.hint) from None
+    for note in dict.fromkeys(reader.notes):
+        print_note(sanitize(f"note: {name}: {note}"))
+    for series in all_series:
+        series.name = f"{name}: {series.name}" if len(all_series) > 1 else name
+    return all_series
+
+
+class _SeriesReader:
+    """Sorts the columns of a file's tables into times, labels, values and remarks."""
+
+    def __init__(self, tables: Tables, notation: Notation) -> None:
+        self._tables = tables
+        self._notation = notation
+        self._series: dict[str, FileSeries] = {}
+        self._units: dict[str, str] = {}
+        self.notes = [f"left out line {row.line}, which has no time." for row in tables.footer]
+
+    def read(self) -> list[FileSeries]:
+        # The times are parsed together, since any row may reveal the order of day and month.
+        split_tables = [self._split_off_times(table) for table in self._tables.tables]
+        time_cells = [cell for time_column, _ in split_tables for cell in time_column.cells]
+        lines = [line for time_column, _ in split_tables for line in time_column.lines]
+        times = iter(parse_times(Column("time", time_cells, lines), self._notation, self._tables.separator))
+        value_columns = [
+            column
+            for _, columns in split_tables
+            for column in columns
+            if _holds_numbers(column) and not _is_row_number(column, columns)
+        ]
+        if not value_columns:
+            raise CellError(lines[0], time_cells[0], "a column of numbers beside the times")
+        for time_column, columns in split_tables:
+            self._add_table(time_column, list(itertools.islice(times, len(time_column.cells))), columns, value_columns)
+        return list(self._series.values())
+
+    def _split_off_times(self, table: Table) -> tuple[Column, list[Column]]:
+        """Return the times, to which a separate column of the time of day is joined, and the other columns."""
+        lines = [row.line for row in table.rows]
+        columns = [
+            Column(name, [row.cells[index] for row in table.rows], lines) for index, name in enumerate(table.names)
+        ]
+        times = columns.pop(self._tables.time_index)
+        if is_date(times.cells[0]) and not has_time_of_day(times.cells[0]):
+            clock = next((column for column in columns if is_time_of_day(column.cells[0])), None)
+            if clock is not None:
+                columns.remove(clock)
+                times = times._replace(cells=list(map("{} {}".format, times.cells, clock.cells, strict=True)))
+        return times, columns
+
+    def _add_table(
+        self, time_column: Column, times: Sequence[float], columns: Sequence[Column], value_columns: Sequence[Column]
+    ) -> None:
+        value_ids = set(map(id, value_columns))
+        texts = [column for column in columns if id(column) not in value_ids and not _is_row_number(column, columns)]
+        label_columns = _label_columns(texts, times)
+        for column in texts:
+            if column not in label_columns and (column.name or any(column.cells)):
+                self.notes.append(f"left out the column {column.name!r:.60}, which has no series of numbers.")
+        labels = [", ".join(cells) for cells in zip(*(column.cells for column in label_columns), strict=True)]
+        rows_by_label = defaultdict(list)
+        for row in range(len(times)):
+            rows_by_label[labels[row] if labels else ""].append(row)
+        own_columns = [column for column in columns if id(column) in value_ids]
+        file_mark = self._notation.decimal_mark or proven_mark(value_columns)
+        for column, name in zip(own_columns, _distinct_names(own_columns), strict=True):
+            mark = self._notation.decimal_mark or proven_mark([column]) or file_mark
+            for label, rows in rows_by_label.items():
+                series = self._series_named(f"{name} ({label})" if label else name, column.lines[rows[0]])
+                part = Column(name, [column.cells[row] for row in rows], [column.lines[row] for row in rows])
+                numbers = parse_numbers(part, mark, self._tables.separator)
+                self._note_unit(series, numbers.unit, part)
+                series.readings += (
+                    Reading(times[row], value, column.lines[row], time_column.cells[row], column.cells[row])
+                    for row, value in zip(rows, numbers.values, strict=True)
+                )
+
+    def _series_named(self, name: str, line: int) -> FileSeries:
+        if name not in self._series and len(self._series) == MAX_SERIES:
+            raise CellError(line, name, f"at most {MAX_SERIES} series in a file", "export fewer")
+        return self._series.setdefault(name, FileSeries(name))
+
+    def _note_unit(self, series: FileSeries, unit: str, part: Column) -> None:
+        if self._units.setdefault(series.name, unit) != unit:
+            expected = f"the unit {self._units[series.name]!r} of the earlier table"
+            raise CellError(part.lines[0], part.cells[0], expected, "remove the repeated header")
+        if unit:
+            self.notes.append(f"the values of {series.name!r:.60} are in {unit}.")
+
+
+def _holds_numbers(column: Column) -> bool:
+    """Return whether at least half of the first cells that are not missing are numbers. The others are then errors."""
+    sample = list(itertools.islice(itertools.filterfalse(is_missing, column.cells), _SAMPLE_CELLS))
+    number_count = sum(is_number(cell) and not is_date(cell) for cell in sample)
+    return number_count > 0 and 2 * number_count >= len(sample)
+
+
+def _is_row_number(column: Column, columns: Sequence[Column]) -> bool:
+    """Return whether a column is the unnamed index that pandas and R write."""
+    if column is not columns[0] or len(columns) == 1 or column.name not in ("", "#") or not columns[1].name:
+        return False
+    return all(map(str.isdigit, column.cells))
+
+
+def _distinct_names(columns: Sequence[Column]) -> list[str]:
+    names = [column.name for column in columns]
+    return [
+        name if name and names.count(name) == 1 else f"{name or 'column'} #{position}"
+        for position, name in enumerate(names, 1)
+    ]
+
+
+def _label_columns(texts: Sequence[Column], times: Sequence[float]) -> list[Column]:
+    """Return the columns of text that tell several series apart, as opposed to remarks."""
+    varying = [column for column in texts if 1 < len(set(column.cells)) <= len(times) / 2]
+    labels = [column for column in varying if _LABEL_NAME.fullmatch(column.name)]
+
+    def count_repeats(columns: Sequence[Column]) -> int:
+        return len(times) - len(set(zip(times, *(column.cells for column in columns), strict=True)))
+
+    for column in varying:
+        repeat_count = count_repeats(labels)
+        if repeat_count > _STRAY_REPEAT_SHARE * len(times) and count_repeats([*labels, column]) < repeat_count:
+            labels.append(column)
+    return labels
+
+
+def check_single_series(name: str, readings: Sequence[Reading], hint: str) -> None:
+    """Raise `UsageError` if the readings may be those of several series. Print a note if only a few times repeat."""
+    present = [reading for reading in readings if not math.isnan(reading.value)]
+    first_at: dict[float, Reading] = {}
+    conflicts = [reading for reading in present if first_at.setdefault(reading.time, reading).value != reading.value]
+    if not conflicts:
+        if restart := _overlapping_run([reading for reading in present if first_at[reading.time] is reading]):
+            raise UsageError(
+                f"{name} may hold several series: its times begin again in line {restart.line}",
+                hint="give each series its own column or file, or sort the rows if they are one series",
+            )
+        return
+    example = conflicts[0]
+    cause = f"lines {first_at[example.time].line} and {example.line} have different values for {example.time_text}"
+    is_stray = len(conflicts) <= _STRAY_REPEAT_SHARE * len(present)
+    if not is_stray and not _is_end_of_summer_time(sorted(reading.time for reading in conflicts), sorted(first_at)):
+        raise UsageError(f"{name} may hold several series, or its times were rounded: {cause}", hint=hint)
+    print_note(sanitize(f"note: {name}: {cause}, as when clocks go back. Repeated times: {len(conflicts):,}."))
+
+
+def _is_end_of_summer_time(repeated: Sequence[float], times: Sequence[float]) -> bool:
+    """Return whether only one hour of one night repeats, within a longer series. Both lists are sorted."""
+    is_within_hour = repeated[-1] - repeated[0] < _HOUR < times[-1] - times[0]
+    return is_within_hour and repeated[0] % _DAY < 4 * _HOUR and 2 * len(repeated) < len(times)
+
+
+def _overlapping_run(readings: Sequence[Reading]) -> Reading | None:
+    """Return the first reading of a long ordered run that covers the same period as the one before it, if any."""
+    ascents = sum(later.time > earlier.time for earlier, later in itertools.pairwise(readings))
+    direction = 1 if 2 * ascents >= len(readings) else -1
+    runs: list[list[Reading]] = []
+    for reading in readings:
+        if not runs or direction * (reading.time - runs[-1][-1].time) < 0:
+            runs.append([])
+        runs[-1].append(reading)
+    for earlier, later in itertools.pairwise(runs):
+        if min(len(earlier), len(later)) >= _MIN_RUN_ROWS:
+            start, end = sorted((earlier[0].time, earlier[-1].time))
+            inside = [reading.time for reading in later if start < reading.time < end]
+            # Clocks that go back repeat an hour. Rows that were sorted as text fill a gap of the earlier run.
+            if len(inside) >= _MIN_RUN_ROWS and abs(inside[-1] - inside[0]) > min(_HOUR, (end - start) / 2):
+                first, last = sorted((inside[0], inside[-1]))
+                if sum(first < reading.time < last for reading in earlier) >= _MIN_RUN_ROWS - 1:
+                    return later[0]
+    return None

@@ -1,0 +1,234 @@
+"""Tests that a CSV file gives the same readings in every notation, or a message with the cause."""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+import math
+import random
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from raftchaos.cli.csv_input import series as series_module
+from raftchaos.cli.csv_input import table
+from raftchaos.cli.csv_input.cells import Notation
+from raftchaos.cli.csv_input.series import check_single_series, read_file
+from raftchaos.common.errors import UsageError
+from tests.support.cli import CliResult
+
+type Reader = Callable[..., dict[str, list[tuple[float, float]]]]
+
+START = datetime(2026, 3, 13, tzinfo=UTC)
+T0 = START.timestamp()
+TIME_FORMATS: list[Callable[[datetime], str]] = [
+    lambda at: f"{at:%Y-%m-%d %H:%M:%S}",
+    lambda at: f"{at:%Y-%m-%d %H:%M:%S}.000 +0000 UTC",
+    lambda at: f"{at + timedelta(hours=2):%Y-%m-%dT%H:%M:%S}+02:00",
+    lambda at: f"{at.timestamp():.0f}",
+    lambda at: f"{at.timestamp():.0f}000",
+    lambda at: f"{at.timestamp():.0f}000000000",
+    lambda at: f"{at:%-m/%-d/%Y %-H:%M}",
+    lambda at: f"{at:%m/%d/%y %I:%M %p}",
+    lambda at: f"{at:%-m/%-d/%Y, %-I:%M:%S}\N{NARROW NO-BREAK SPACE}{at:%p}",
+    lambda at: f"{at:%d/%m/%Y %H:%M}",
+    lambda at: f"{at:%d.%m.%y %H:%M}",
+    lambda at: f"{at:%-d.%-m.%Y %-H.%M}",
+    lambda at: f"{at:%-d-%-m-%Y %H:%M}",
+    lambda at: f"{at:%Y/%-m/%-d %-H:%M}",
+    lambda at: f"{at:%Y年%-m月%-d日 %H:%M}",
+    lambda at: f"{at:%d-%b-%y %H:%M}",
+    lambda at: f"{at:%b %-d, %Y %I:%M %p}",
+    lambda at: f"{at:%a, %d %b %Y %H:%M:%S} GMT",
+    lambda at: f"{at:%a %b %d %H:%M:%S} UTC {at:%Y}",
+    lambda at: f"{at + timedelta(hours=1):%a %b %d %Y %H:%M:%S} GMT+0100 (Central European Time)",
+]
+NUMBER_FORMATS: list[Callable[[float], str]] = [
+    "{:.2f}".format,
+    "{:,.2f}".format,
+    "{:.8E}".format,
+    "{:.2f} ms".format,
+    "{:.2f}%".format,
+    "${:,.2f}".format,
+    lambda value: f"{value:.2f}".replace(".", ","),
+    lambda value: f"{value:,.2f}".translate(str.maketrans(",.", ".,")),
+    lambda value: f"{value:,.2f} €".translate(str.maketrans(",.-", "\N{NO-BREAK SPACE},\N{MINUS SIGN}")),
+    lambda value: f"{value:,.2f}".replace(",", "'"),
+]
+
+
+@pytest.fixture
+def read(tmp_path: Path) -> Reader:
+    """Provide a function that returns the readings of a file's content by series, oldest first and without gaps."""
+
+    def read(content: str | bytes, notation: Notation | None = None) -> dict[str, list[tuple[float, float]]]:
+        file = tmp_path / "a.csv"
+        file.write_bytes(content if isinstance(content, bytes) else content.encode())
+        readings = {}
+        for series in read_file(str(file), notation or Notation()):
+            check_single_series(series.name, series.readings, "")
+            pairs = [(reading.time, reading.value) for reading in series.readings if not math.isnan(reading.value)]
+            readings[series.name.removeprefix(str(file)).removeprefix(": ")] = sorted(pairs)
+        return readings
+
+    return read
+
+
+@pytest.mark.parametrize("seed", range(200))
+def test_any_notation_gives_the_same_readings(read: Reader, seed: int) -> None:
+    rng = random.Random(seed)
+    format_time = TIME_FORMATS[seed % len(TIME_FORMATS)]
+    format_number = rng.choice(NUMBER_FORMATS)
+    names = rng.choice([["value"], ["Größe, belegt"], ["200", "500"], ['{job="a"}', "b;c", "Disk 2"]])
+    times = [START + timedelta(minutes=95 * row) for row in range(30)]
+    columns = [[round(rng.uniform(-500, 90_000), 2) for _ in times] for _ in names]
+    rows = [[format_time(at), *map(format_number, values)] for at, *values in zip(times, *columns, strict=True)]
+    gap = rng.choice(["", "NaN", "null", "#N/A", "#DIV/0!", "undefined", "-"])
+    rows.append([format_time(START + timedelta(hours=48)), *[gap] * len(names)])
+    rng.choice([rng.shuffle, list.reverse, len])(rows)
+    rows.insert(0, [rng.choice(["Time", "timestamp", "Zeit"]), *names])
+    if rng.random() < 0.3:
+        rows = [[*row, "remark" if row is rows[0] else rng.choice(["", "ok", "see, below"])] for row in rows]
+    if rng.random() < 0.3:
+        rows = [[*row, ""] for row in rows]
+    rows.insert(rng.randrange(len(rows)), [""] * len(rows[0]))
+    titles = rng.choice([[], [["Disk usage"], []], [["Exported", "2026-04-01"], ["Interval", "60"], ["", ""]]])
+    footer = rng.choice([[], [["Total", "12"]], [["", ""]]])
+    separator = rng.choice(",;\t|")
+    text = io.StringIO(newline="")
+    newline = rng.choice(["\n", "\r\n", "\r"])
+    text.write(rng.choice(["", f"sep={separator}{newline}"]))
+    quoting = csv.QUOTE_ALL if rng.random() < 0.3 else csv.QUOTE_MINIMAL
+    csv.writer(text, delimiter=separator, lineterminator=newline, quoting=quoting).writerows(titles + rows + footer)
+
+    readings = read(text.getvalue().encode(rng.choice(["utf-8", "utf-8-sig", "utf-16"])))
+    assert list(readings) == (names if len(names) > 1 else [""])
+    seconds = [at.timestamp() for at in times]
+    assert list(readings.values()) == [list(zip(seconds, values, strict=True)) for values in columns]
+
+
+@pytest.mark.parametrize(
+    ("cells", "values"),
+    [
+        (["0 B", "512 MiB", "1.25 GiB"], [0, 0.5, 1.25]),
+        (["900 kB/s", "1.5 MB/s"], [0.9, 1.5]),
+        (["500 µs", "250 ms", "1.5 s"], [0.0005, 0.25, 1.5]),
+        (["30 s", "1.5 mins", "2 hours"], [1 / 120, 0.025, 2]),
+        (["950", "1.20 K", "3 Mil"], [950, 1_200, 3e6]),
+        (["950 req/s", "1.2K req/s"], [0.95, 1.2]),
+        (["(12.5)", "-$3", "4-", "1,23,456.5"], [-12.5, -3, -4, 123_456.5]),
+        (["1.234", "2.345", "7"], [1.234, 2.345, 7]),
+    ],
+)
+def test_the_units_of_a_column_get_one_scale(read: Reader, cells: list[str], values: list[float]) -> None:
+    (readings,) = read("Time,a\n" + "".join(f'{row},"{cell}"\n' for row, cell in enumerate(cells))).values()
+    assert [value for _, value in readings] == pytest.approx(values)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "2026-03-13 00:00,1\n2026-03-13 01:00,2",
+        "used,when\n1,2026-03-13 00:00\n2,2026-03-13 01:00",
+        "Datum;Uhrzeit;Wert\n13.03.2026;00:00;1\n13.03.2026;01:00;2",
+        f",timestamp,value\n0,{T0:.0f},1\n1,{T0 + 3600:.0f},2",
+        f"time value\n{T0:.0f} 1\n# a comment\n{T0 + 3600:.0f} 2",
+        "Time,a\nUTC,GiB\n2026-03-13 00:00,1\nTime,a\n2026-03-13 01:00,2\n(2 rows)",
+        "Zeit;Größe\n13.03.2026 00:00;1\n13.03.2026 01:00;2".encode("cp1252"),
+        "Time,a\n" + "2026-03-12 00:00,\n" * 200 + "2026-03-13 00:00,1\n2026-03-13 01:00,2",
+    ],
+    ids=["no header", "time last", "date and time", "index", "spaces", "concatenated", "Windows", "late start"],
+)
+def test_other_layouts(read: Reader, text: str | bytes) -> None:
+    assert read(text) == {"": [(T0, 1), (T0 + 3600, 2)]}
+
+
+def test_series_below_each_other_are_told_apart_by_label_or_header(read: Reader) -> None:
+    expected = [[(T0, 10), (T0 + 86_400, 11)], [(T0, 20), (T0 + 86_400, 21)]]
+    labeled = read("Wo;Time;Value\na;2026-03-13;10\na;2026-03-14;11\nb;2026-03-13;20\nb;2026-03-14;21")
+    assert labeled == dict(zip(["Value (a)", "Value (b)"], expected, strict=True))
+    stacked = read('"Time","a"\n2026-03-13,10\n2026-03-14,11\n\n"Time","b"\n2026-03-13,20\n2026-03-14,21')
+    assert stacked == dict(zip("ab", expected, strict=True))
+    assert list(read("time,host,used\n1,a,1\n2,b,2\n3,a,1\n4,b,2")) == ["used (a)", "used (b)"]
+
+
+def hourly(hours: range, value: float, offset: int = 0) -> str:
+    return "".join(f"{T0 + 3600 * hour + offset:.0f},{value}\n" for hour in hours)
+
+
+@pytest.mark.parametrize(
+    ("rows", "message"),
+    [
+        ("01/02/2026,1\n01/03/2026,2", ":2: .* which part is the day"),
+        ("26/03/01,1\n26/03/02,2", ":2: .* which part is the day"),
+        ("13/02/2026,1\n02/14/2026,2", ":3: .* in the same order"),
+        ("Mar 13 10:00,1", ":2: .* with a year"),
+        ("10:00,1\n11:00,1", ":2: .* a time and a number"),
+        ("2026-03-13 10:00 CST,1", ":2: .* names of zones"),
+        ("46094.5,1\n46094.75,2", "a spreadsheet's days"),
+        ("202603131000,1\n202603131100,2", "could be dates"),
+        ("1.77336E+12,1\n1.77336E+12,2", "rounded away"),
+        ('1,"1,234"\n2,999', ":2: .* decimal mark"),
+        ('1,1.5\n2,"2,5"', ":3: .* decimal mark"),
+        ("1,1,5\n2,2,5", ":2: .* at most 2 columns"),
+        ("1,1\n2,l0\n3,1", ":3: .* expected a number"),
+        ("1,5 ms\n2,5 MiB", ":3: .* a unit that converts"),
+        ('1,1\n2,"2\n3,3', ":3: .* every quote is closed"),
+        ("1,1\n,2\n3,3", ":3: .* a date and a time"),
+        (hourly(range(200), 1) + hourly(range(170, 200), 2), "several series.* lines 172 and 202"),
+        (hourly(range(50), 1) + hourly(range(20, 50), 2, offset=7), "several series.* again in line 52"),
+    ],
+    ids=lambda text: text[:24],
+)
+def test_what_is_ambiguous_or_invalid_is_refused(read: Reader, rows: str, message: str) -> None:
+    with pytest.raises(UsageError, match=message):
+        read("time,value\n" + rows)
+
+
+def test_a_first_row_with_a_broken_time_is_no_header(read: Reader) -> None:
+    with pytest.raises(UsageError, match=":2: found 'gestern'"):
+        read("Zeit,Wert\ngestern,1\n2026-03-13,2")
+
+
+def test_options_decide_what_the_file_leaves_open(read: Reader) -> None:
+    text = 'time,value\n03/04/2026,"1,234"'
+    assert read(text, Notation("mdy", ".")) == {"": [(T0 - 9 * 86_400, 1234)]}
+    assert read(text, Notation("dmy", ",")) == {"": [(T0 + 21 * 86_400, 1.234)]}
+
+
+def test_the_hour_that_repeats_in_autumn_is_no_second_series(read: Reader, capsys: pytest.CaptureFixture[str]) -> None:
+    minutes = [*range(0, 180, 5), *range(120, 360, 5)]
+    read("time,value\n" + "".join(f"2026-10-25 {at // 60}:{at % 60:02},{row}\n" for row, at in enumerate(minutes)))
+    assert "clocks go back" in capsys.readouterr().err
+
+
+def test_limits(read: Reader, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(UsageError, match="at most 100 series"):
+        read("1," * 102)
+    with pytest.raises(UsageError, match="a workbook"):
+        read(b"PK\x03\x04")
+    monkeypatch.setattr(table, "MAX_CELLS", 10)
+    with pytest.raises(UsageError, match="at most 10 cells"):
+        read("1,2\n" * 6)
+    monkeypatch.setattr(series_module, "MAX_FILE_BYTES", 10)
+    with pytest.raises(UsageError, match="more than 10 bytes"):
+        read("1,2\n" * 3)
+
+
+def test_each_column_gets_a_result_in_any_order_of_rows(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
+    rng = random.Random(1)
+    rows = [
+        f"{T0 + 3600 * hour:.0f},{hour + rng.random():.2f},{180 if hour == 290 else rng.gauss(100, 1):.2f}\n"
+        for hour in reversed(range(300))
+    ]
+    file = tmp_path / "disks.csv"
+    file.write_text('"Time","used","load"\n' + "".join(rows))
+    trends = json.loads(raftchaos("analytics", "trend", str(file), "-o", "json").out)["series"]
+    assert [entry["trend"]["metric"] for entry in trends] == [f"{file}: used", f"{file}: load"]
+    assert trends[0]["trend"]["direction"] == "increasing"
+    scores = list(csv.DictReader(raftchaos("analytics", "detect", str(file)).out.splitlines()))
+    spike = scores[300 + 9]
+    assert (spike["series"], spike["value"], float(spike["anomaly_score"]) >= 0.5) == (f"{file}: load", "180.00", True)
