@@ -7,7 +7,10 @@ import math
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 
+import aiohttp
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from raftchaos.analytics.analyst.protocol import HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
 from raftchaos.analytics.results.collection import CollectionStatus, LeftOutSeries, QueryProblemKind
@@ -129,6 +132,40 @@ async def test_a_query_that_failed_in_the_past_loses_only_those_hours(
     await reader.load_history()
     assert reader.state.status is CollectionStatus.OK
     assert HISTORY_READINGS - 24 <= len(reader.times(HISTORY_STEP)) < HISTORY_READINGS
+
+
+@pytest.mark.parametrize(
+    ("status", "fields", "message", "request_count"),
+    [
+        (429, {"status": "error", "error": "the queue is full"}, "is busy", 1),
+        (200, {"status": "success", "warnings": ["a store is down"]}, "incomplete: a store is down", 2),
+    ],
+)
+async def test_trouble_of_the_server_is_not_blamed_on_the_query(
+    server: PrometheusServer,
+    queries: QueryProcess,
+    status: int,
+    fields: dict[str, object],
+    message: str,
+    request_count: int,
+) -> None:
+    range_requests = []
+
+    async def gateway(request: web.BaseRequest) -> web.Response:
+        async with aiohttp.request("GET", server.url + request.raw_path) as response:
+            body = await response.json()
+        if not request.path.endswith("query_range"):
+            return web.json_response(body)
+        range_requests.append(request)
+        return web.json_response(body | fields, status=status, headers={"Retry-After": "600"})
+
+    async with RawTestServer(gateway) as front:
+        reader = RecordingReader(queries, f"http://127.0.0.1:{front.port}", "disk_used")
+        for _ in range(2):
+            await reader.poll()
+            assert reader.state.status is CollectionStatus.STALE
+            assert message in str(reader.state.problem)
+    assert (len(range_requests), reader.messages) == (request_count, [])
 
 
 async def test_a_query_that_cannot_be_analyzed_is_unknown(server: PrometheusServer, queries: QueryProcess) -> None:

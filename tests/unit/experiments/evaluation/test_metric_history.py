@@ -51,6 +51,12 @@ def test_targets_that_are_scraped_in_turn_give_one_observation_per_interval() ->
     assert list(filter(None, map(history.add, readings))) == [986_000, 1_000_000, 1_014_000, 1_028_000]
 
 
+def test_a_window_that_moves_on_is_dated_by_the_time_for_which_the_server_evaluates() -> None:
+    timing = replace(RATE, lag_ms=30_000)
+    history = history_of(reading(1035, 1000, timing=timing))
+    assert history.add(reading(1040, 1000, timing=timing, bad=True)) == 1_010_000
+
+
 def test_one_bad_sample_of_one_of_many_targets_is_no_outage() -> None:
     history = history_of(*(reading(now, now - 14, now, GAUGE, bad=now >= 1020) for now in range(1000, 1035)))
     assert history.recovery_status(since_ms=1_000_000).holds is None
