@@ -113,6 +113,18 @@ def install_from_npm(name: str) -> Path:
     return _install_once(name, (PINS / name / "package-lock.json").read_text(), install) / "node_modules"
 
 
+def unpack_from_npm(name: str, version: str) -> Path:
+    """Unpack one package without its dependencies, and return its folder."""
+
+    def install(processes: ProcessGroup) -> None:
+        processes.run([find_program("npm"), "pack", f"{name}@{version}"], timeout=_INSTALL_TIMEOUT_SECONDS)
+        (archive,) = processes.folder.glob("*.tgz")
+        shutil.unpack_archive(archive, processes.folder, filter="data")
+        archive.unlink()
+
+    return _install_once(name.removeprefix("@").replace("/", "-"), version, install) / "package"
+
+
 def generate_prisma_client(schema: str, node_modules: Path) -> Path:
     """Generate the client of a schema whose `output` is `./client`, and return that folder."""
 
