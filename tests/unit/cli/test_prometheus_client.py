@@ -1,4 +1,4 @@
-"""Tests of what the client for Prometheus does with a gateway in front of the server."""
+"""Tests of what the client for Prometheus, and a command that uses it, do with a gateway in front of the server."""
 
 from __future__ import annotations
 
