@@ -42,6 +42,7 @@ from raftchaos.faults.journal import records as journal_records
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.peer.agent.data_directory import StoredIdentity
 from raftchaos.peer.agent.proxy_config import ProxyConfig
+from raftchaos.peer.lifecycle.residence import Residence
 from raftchaos.probes import catalog
 from raftchaos.proxy.spec.proxy_spec import AnnouncedServers
 
@@ -243,6 +244,7 @@ def current_schemas() -> dict[str, Schema]:
         formats.RAFT_VOTE: describe("slot", HardState),
         formats.HALTS: describe("halts", list[HaltRecord]),
         formats.ADDRESS_BOOK: describe("book", AddressBook),
+        formats.RESIDENCE: describe("residence", Residence),
         formats.PROXIES: describe("proxies", list[ProxyConfig]),
         formats.CLUSTER_SERVERS: describe("servers", AnnouncedServers),
         formats.TASK_REPORT: describe("report", TaskRecord) | contains_snapshot,  # for the names of faults

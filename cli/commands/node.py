@@ -120,7 +120,7 @@ def _confirm_data_loss(candidate: RecoveryCandidate) -> None:
 
 @click.group("node", cls=CommandGroup)
 def command() -> None:
-    """List, show, drain, uncordon, promote and remove nodes; create a cluster from a survivor."""
+    """List, show, drain, uncordon, promote and remove nodes; recover a lost quorum."""
 
 
 command.add_command(force_new_cluster_command)
@@ -235,6 +235,24 @@ def promote(name: str, peers: str, output: str) -> None:
       raftchaos node promote node-4
     """
     show(output, call_peer(peers, lambda client: client.promote(name)), f"{escape(name)} votes")
+
+
+@command.command("confirm-move")
+@client_options
+def confirm_move(peers: str, output: str) -> None:
+    """Let voters that have returned with new addresses vote again, if the cluster has no quorum without them.
+
+    A voter cannot tell whether its host has moved, or is a copy of a disk whose original still runs elsewhere. This
+    command says that they have moved. Run it once, at any voter, when `raftchaos status` asks for it. If the originals
+    exist and can start again, you get two clusters that both inject faults.
+
+    \b
+    Example:
+      raftchaos node confirm-move
+    """
+    voters = call_peer(peers, lambda client: client.confirm_move())
+    text = f"confirmed the move of {', '.join(voters)}" if voters else "no voter that this peer reaches waits for that"
+    show(output, {"voters": voters}, escape(text))
 
 
 @command.command("remove")

@@ -110,8 +110,10 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     rows.add_row("leader", f"{escape(status.leader)} in term {status.term}")
     quorum_warning = "" if quorum.has_quorum else f", [red]no quorum: {quorum.missing} more needed[/]"
     rows.add_row("quorum", _voters_text(quorum) + quorum_warning)
-    if quorum.recovering:
-        rows.add_row("restored", f"{escape(', '.join(quorum.recovering))}: no vote until caught up with a leader")
+    if quorum.restored:
+        rows.add_row("restored", f"{escape(', '.join(quorum.restored))}: no vote until caught up with a leader")
+    if quorum.moved:
+        rows.add_row("new address", f"{escape(', '.join(quorum.moved))}: no vote until the move is confirmed")
     if quorum.disk_full:
         full_peers = ", ".join(quorum.disk_full)
         rows.add_row("disk full", f"[red]{escape(full_peers)}[/]: {escape(full_disk_remedy(full_peers))}")

@@ -28,11 +28,15 @@ def no_quorum_message(status: ReplicaStatus) -> str:
             f"no quorum: {missing_phrase} for a majority of the {voter_count} voters "
             f"(the disk is full at {full_voters}{unreachable_phrase})"
         )
+    if _is_move_the_obstacle(status):
+        if len(quorum.moved) == 1:
+            return f"no quorum: {quorum.moved[0]} has a new address, and does not vote because it may be a copy"
+        return f"no quorum: {', '.join(quorum.moved)} have new addresses, and do not vote because they may be copies"
     # These voters were restored from a backup and have not caught up, so they do not count yet.
-    if quorum.recovering:
-        verb = "was" if len(quorum.recovering) == 1 else "were"
-        restored_phrase = f"{', '.join(quorum.recovering)} {verb} restored"
-        if needs_new_cluster(voter_count, len(quorum.recovering)):
+    if quorum.restored:
+        verb = "was" if len(quorum.restored) == 1 else "were"
+        restored_phrase = f"{', '.join(quorum.restored)} {verb} restored"
+        if needs_new_cluster(voter_count, len(quorum.restored)):
             return f"no quorum: {restored_phrase} from a backup, and the other voters have no majority"
         return (
             f"no quorum: {restored_phrase} from a backup and cannot vote until a leader is elected; "
@@ -55,11 +59,16 @@ def no_quorum_hint(status: ReplicaStatus) -> Hint:
         return "wait a moment and repeat the request"
     if full_voters := _voters_with_full_disk(status):
         return full_disk_remedy(full_voters)
-    if needs_new_cluster(len(status.quorum.voters), len(status.quorum.recovering)):
+    if _is_move_the_obstacle(status):
+        return RunCommand(
+            "if the voters have only moved, and no other host with their data runs or will start again",
+            "raftchaos node confirm-move",
+        )
+    if needs_new_cluster(len(status.quorum.voters), len(status.quorum.restored)):
         return RunCommand(
             "stop all peers, then run on the one with the newest data", "raftchaos node force-new-cluster"
         )
-    if status.quorum.recovering:
+    if status.quorum.restored:
         return (
             f"start {_unreachable_voters(status)} "
             "(if its data is lost for good, see 'The majority is lost for good' in docs/guides/operations.md)"
@@ -71,6 +80,11 @@ def full_disk_remedy(names: str) -> str:
     """Return what to do about the full disks of the named peers."""
     mebibytes = limits.FREE_DISK_BYTES_TO_RESUME // 2**20
     return f"free at least {mebibytes} MiB on the disk of the data directory at {names}; no restart is needed"
+
+
+def _is_move_the_obstacle(status: ReplicaStatus) -> bool:
+    """Return whether the voters that have moved would complete a majority."""
+    return len(status.quorum.moved) >= status.quorum.missing > 0
 
 
 def _voters_with_full_disk(status: ReplicaStatus) -> str:

@@ -117,9 +117,6 @@ class Peer:
         self.machine = machine
         self._clock = clock
         self.shutdown_monitor = ShutdownMonitor(directory, replica, machine)
-        # The values that `_on_applied` saw when it last updated the Raft addresses of the other peers.
-        self._last_nodes: object = {}
-        self._last_configuration_index = 0
         self.counts = PeerCounters()
         self._context = peer_context = PeerContext(
             settings.name,
@@ -337,19 +334,9 @@ class Peer:
         return tuple(sorted({address for node in nodes for address in (node.raft_address, node.api_address)}))
 
     def _on_applied(self) -> None:
-        """Log internal errors of the state machine, and pass changed peer addresses to the Raft replica."""
+        """Log internal errors of the state machine."""
         while self.machine.internal_errors:
             LOGGER.error("a bug in raftchaos: %s", self.machine.internal_errors.popleft())
-        nodes = self.machine.state.nodes
-        configuration_index = self.replica.configuration_index
-        if self._last_nodes is nodes and self._last_configuration_index == configuration_index:
-            return
-        self._last_nodes = nodes
-        self._last_configuration_index = configuration_index
-        for name, node in nodes.items():
-            # The incarnation increases with each start of a peer, and is 0 until the peer first registers.
-            if node.incarnation and name != self._settings.name:
-                self.replica.set_address(name, node.raft_address)
 
     def _raise_if_faults_forbidden(self) -> None:
         if self.halts.halted or self.machine.state.halted:

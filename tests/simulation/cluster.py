@@ -93,7 +93,9 @@ class Cluster:
     def __enter__(self) -> Cluster:
         self._stack.callback(shutil.rmtree, self.folder, True)
         self._stack.callback(self.disk.close)
-        self._stack.enter_context(seams.installed(self._proxy_answer, self._undo, self.disk.sync, self._file_identity))
+        self._stack.enter_context(
+            seams.installed(self._proxy_answer, self._undo, self.disk.sync, self._file_identity, self._mount_identity)
+        )
         entries = [FIRST_ENTRY]
         for name, machine in self.machines.items():
             change = MemberChange(OBSERVER_CHANGE if machine.observer else VOTER_CHANGE, "add", name, f"{name}:7481")
@@ -121,6 +123,22 @@ class Cluster:
         self.machines[name] = machine
         machine.install()
         return machine
+
+    def clone_machine(self, original: Machine) -> Machine:
+        """Add a machine with a new address, whose disk is a copy of another's down to the inodes. It is not started."""
+        name = f"n{len(self.machines) + 1}"
+        clone = Machine(self, name, self.folder / name, original.node_name)
+        self.machines[name] = clone
+        clone.original = original
+        clone.disks = original.disks
+        shutil.copytree(original.folder, clone.folder, dirs_exist_ok=True)
+        self.disk.sync_all(clone.folder)
+        return clone
+
+    def twins_of(self, machine: Machine) -> list[Machine]:
+        """Return the other machines that have a copy of this one's data directory."""
+        others = (other for other in self.machines.values() if other is not machine)
+        return [other for other in others if other.directory_id == machine.directory_id]
 
     def _check_periodically(self) -> None:
         self.checks.check_now()
@@ -156,6 +174,9 @@ class Cluster:
         path = Path(os.readlink(f"/proc/self/fd/{descriptor}"))
         return f"disk {self.machines[path.relative_to(self.folder).parts[0]].disks}"
 
+    def _mount_identity(self, folder: Path) -> str:
+        return self.machines[folder.name].mount
+
     def _undo(self, step: Mapping[str, Any]) -> dict[str, int]:
         machine = self.machines[str(step["machine"])]
         if machine.undo_fails:
@@ -177,7 +198,7 @@ class Cluster:
     def machine_of(self, node: Node) -> Machine | None:
         """Return the machine that has the data directory of a node, or None if that directory was erased."""
         owners = (machine for machine in self.machines.values() if machine.directory_id == node.data_directory_id)
-        return next(owners, None)
+        return max(owners, key=lambda machine: node.raft_address == f"{machine.name}:7481", default=None)
 
     def leader(self) -> PeerProcess | None:
         """Return the ready leader with the highest term, if there is one."""

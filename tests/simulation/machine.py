@@ -54,6 +54,10 @@ class Machine:
         """The release that the machine runs and reports."""
         self.incarnation = 0
         self.installations = self.disks = 1
+        self.original: Machine | None = None
+        """The machine of which this one is a clone."""
+        self.mount = self.former_mount = name
+        """The identity of the mounted disk, which changes with each boot, and that of the previous boot."""
         self._copy = cluster.folder / f"copy of {name}"
         self.slowest_disk = 0.004
         self.slowest_computation = 0.0
@@ -113,6 +117,8 @@ class Machine:
     @property
     def directory_id(self) -> str:
         """The ID of the current data directory."""
+        if self.original is not None:
+            return self.original.directory_id
         return f"directory-of-{self.name}-{self.installations}"
 
     @property
@@ -124,7 +130,8 @@ class Machine:
         """Start a new incarnation of the peer."""
         if self.main is not None or self.removed or self.off or self.is_away:
             return
-        self.incarnation += 1
+        # A real incarnation is the time of the start, so it also exceeds those of the clones.
+        self.incarnation = 1 + max(machine.incarnation for machine in (self, *self.cluster.twins_of(self)))
         self.world.note(self.name, f"starts, incarnation {self.incarnation}")
         self.main = PeerProcess(self)
         self._update_can_revert()
@@ -327,6 +334,8 @@ class Machine:
             self.ended(key, "the power cut")
 
     def _power_on(self) -> None:
+        self.former_mount = self.mount
+        self.mount += ", rebooted"
         self.offset = self.rng.uniform(5.0, 20.0) - self.rate * self.world.now
         self.can_revert_since = self.boot()
         self.off = False

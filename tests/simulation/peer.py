@@ -22,7 +22,7 @@ from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import version_gate
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.common.errors import RaftchaosError, Refused
+from raftchaos.common.errors import Conflict, RaftchaosError, Refused
 from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.faults import build_fault
@@ -325,6 +325,10 @@ class PeerProcess:
         try:
             await monitor.wait(self._main_task, asyncio.Event())
         except RaftchaosError as error:
+            if isinstance(error, Conflict) and self.machine.cluster.twins_of(self.machine):
+                self.exit_reason = f"it has a twin: {error}"
+                self.machine.is_away = self.replica.duplicate_reason is not None  # It would refuse to start.
+                raise PeerExitError(self.exit_reason) from error
             if not monitor.removed or not self._was_removed():
                 raise AssertionError(f"it ends without a reason: {error}") from error
             self.exit_reason = REMOVED

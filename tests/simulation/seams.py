@@ -9,6 +9,7 @@ import contextlib
 import os
 import types
 from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -19,7 +20,7 @@ from raftchaos.common.system.threads import ComputeThread
 from raftchaos.faults.journal import plan
 from raftchaos.faults.reaper import main as reaper_main
 from raftchaos.peer.agent.term_planner import TermPlanner
-from raftchaos.peer.lifecycle import join
+from raftchaos.peer.lifecycle import join, residence
 from tests.simulation.joining import request_join_once
 from tests.simulation.process_loop import ProcessLoop
 
@@ -75,6 +76,7 @@ def installed(
     undo: Callable[[Mapping[str, Any]], dict[str, int]],
     sync: Callable[[int], None],
     file_identity: Callable[[int], str],
+    mount_identity: Callable[[Path], str],
 ) -> Iterator[None]:
     """Install the patches for the duration of the context.
 
@@ -83,6 +85,7 @@ def installed(
         undo: Runs the undo step of a simulated fault outside the proxies.
         sync: Replaces fsync and fdatasync.
         file_identity: Names the disk that holds an open file.
+        mount_identity: Names the boot of the machine that holds a data directory.
     """
 
     def ask_proxy(one_pass: plan.UndoPass, path: str, request: dict[str, Any]) -> dict[str, Any] | None:
@@ -100,6 +103,7 @@ def installed(
             mock.patch.object(os, "fsync", sync),
             mock.patch.object(os, "fdatasync", sync),
             mock.patch.object(hard_state, "file_identity", file_identity),
+            mock.patch.object(residence, "mount_identity", mount_identity),
             mock.patch.object(join, "request_join", request_join_once),
             mock.patch.object(handshake, "time", types.SimpleNamespace(monotonic=lambda: 0.0)),
         ):

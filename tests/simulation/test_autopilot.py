@@ -2,90 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
 from raftchaos.cluster.autopilot.members import Departure
-from raftchaos.cluster.state_machine.commands import Command, ConfigureAutopilot, DismissFault
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state_machine.commands import ConfigureAutopilot, DismissFault
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
 from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.peer.agent.member_polls import POLL_TIMEOUT_SECONDS
 from tests.simulation.cluster import Cluster
+from tests.simulation.hosts import Hosts
 from tests.simulation.machine import Machine
 from tests.simulation.nemesis import pairs_between
-from tests.simulation.peer import PeerProcess
-from tests.simulation.script_actions import Actions
 from tests.simulation.world import World
 
 pytestmark = pytest.mark.simulation
 
-TIMEOUT_SECONDS = 60.0
 REMOVE_AFTER_SECONDS = 3.0
 FAILURE_SECONDS = limits.NODE_FAILURE_TIMEOUT + 2.0
 """Long enough for a voter to be declared failed, and for the leader to act on that."""
-
-
-class Hosts:
-    """A simulated cluster that starts with the voters n1, n2 and n3, and is led by n1."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self.cluster = cluster
-        self.actions = Actions(cluster)
-        self.until(self.actions.ready)
-        self.actions.hand_over("n1")
-        self.until(lambda: self.actions.leads("n1"))
-
-    def __getitem__(self, name: str) -> Machine:
-        return self.cluster.machines[name]
-
-    @property
-    def state(self) -> ClusterState:
-        return self.cluster.checks.state.state
-
-    @property
-    def voters(self) -> list[str]:
-        leader = self.cluster.leader()
-        return [] if leader is None else sorted(leader.replica.members)
-
-    def peer(self, name: str) -> PeerProcess:
-        main = self[name].main
-        assert main is not None
-        return main
-
-    def is_active(self, machine: Machine) -> bool:
-        node = self.state.nodes.get(machine.node_name)
-        return node is not None and (node.data_directory_id, node.status) == (machine.directory_id, NodeStatus.ACTIVE)
-
-    def until(self, condition: Callable[[], bool]) -> None:
-        world = self.cluster.world
-        assert world.run(world.now + TIMEOUT_SECONDS, condition), "\n".join(world.trace[-40:])
-
-    def advance(self, seconds: float) -> None:
-        world = self.cluster.world
-        world.run(world.now + seconds)
-        assert not world.violations, "\n".join(world.trace[-40:])
-
-    def start(self, node_name: str | None = None, *, observer: bool = False) -> Machine:
-        machine = self.cluster.add_machine(node_name)
-        machine.observer = observer
-        machine.start_main()
-        return machine
-
-    def join(self, *, observer: bool = False) -> Machine:
-        machine = self.start(observer=observer)
-        self.until(lambda: self.is_active(machine))
-        return machine
-
-    def execute(self, command: Command) -> None:
-        leader = self.peer("n1")
-        self.until(leader.run(leader.services.execute(command)).done)
-
-    def inject(self, machine: Machine) -> None:
-        self.actions.do("submit", f"t1 parallel burn:40 on={machine.name}")
-        self.until(lambda: bool(machine.active()))
 
 
 @pytest.fixture

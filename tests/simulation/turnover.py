@@ -69,6 +69,8 @@ class Turnover:
         host_count = len(self._cluster.present_machines())
         has_space = host_count < MAX_PRESENT_HOSTS
         can_lose = host_count >= MIN_PRESENT_HOSTS
+        leader = self._cluster.leader()
+        has_five_voters = leader is not None and len(leader.replica.members) >= 5
         actions: list[tuple[float, Callable[[], None]]] = [
             (0.25 * has_space, self._join),
             (0.20 * can_lose, self._shut_down),
@@ -78,6 +80,7 @@ class Turnover:
             (0.06, self._suspend),
             (0.05, self._reload),
             (0.04, self._change_wanted_voters),
+            (0.30 * has_five_voters, self._want_three_voters),  # By chance alone, few seeds would have too many voters.
         ]
         action = self._rng.choices([action for _, action in actions], [weight for weight, _ in actions])[0]
         self.action_counts[action.__name__.strip("_")] += 1
@@ -92,6 +95,9 @@ class Turnover:
 
     def _change_wanted_voters(self) -> None:
         self._configure(ConfigureAutopilot(voters=self._rng.choice((3, 5))))
+
+    def _want_three_voters(self) -> None:
+        self._configure(ConfigureAutopilot(voters=3))
 
     def _configure(self, command: ConfigureAutopilot) -> None:
         leader = self._cluster.leader()

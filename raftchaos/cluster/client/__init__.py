@@ -48,6 +48,7 @@ from raftchaos.cluster.messages.cluster import (
     HaltResponse,
     JoinBody,
     JoinResponse,
+    MoveConfirmation,
     NodeRemovalResponse,
     Nodes,
     NodeView,
@@ -166,6 +167,10 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, ObjectiveCal
         return await self._post(
             f"/nodes/{path_segment(name)}/promote", NodeView, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS
         )
+
+    async def confirm_move(self) -> tuple[str, ...]:
+        """Let the voters with new addresses vote again, and return their names. None of them may be a copy."""
+        return (await self._post("/confirm-move", MoveConfirmation)).voters
 
     async def autopilot(self) -> AutopilotView:
         """Return the autopilot's settings, and the latest changes of the members."""

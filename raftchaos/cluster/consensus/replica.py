@@ -26,6 +26,7 @@ from raftchaos.cluster.consensus.raft.node import RaftNode
 from raftchaos.cluster.consensus.read_api import Reads
 from raftchaos.cluster.consensus.storage import bootstrap
 from raftchaos.cluster.consensus.storage.wal import DurableJournal
+from raftchaos.cluster.consensus.transport.duplicates import RegisteredProcess
 from raftchaos.cluster.consensus.transport.tcp import TcpNetwork
 from raftchaos.cluster.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.cluster.replicated_log import CommittedEntry, ProposalResult, ReplicaMetrics, ReplicaStatus, StateMachine
@@ -272,6 +273,26 @@ class Replica:
         """Stop voting until this peer has caught up. `evidence` is logged as the reason to suspect data loss."""
         self.node.report_data_loss(evidence)
 
+    def confirm_move(self) -> tuple[str, ...]:
+        """Let the reachable voters that have moved vote again, on a user's word that they are no copies.
+
+        Returns:
+            Their names. There are none if the cluster has a quorum, which can check them without taking that risk.
+        """
+        quorum = self.status().quorum
+        names = () if quorum.has_quorum else quorum.moved
+        for name in names:
+            if name == self.name:
+                self.node.confirm_move()
+            else:
+                self.network.send(name, {"type": "confirm_move"})
+        return names
+
+    @property
+    def duplicate_reason(self) -> str | None:
+        """A voter's explanation that another process with this data directory is the member, if one has given it."""
+        return next((refusal.reason for refusal in self.network.refused_by.values() if refusal.is_duplicate), None)
+
     @property
     def disk_full(self) -> bool:
         """Whether this peer takes no part in Raft, because a write or `report_full_disk` has found its disk full."""
@@ -448,6 +469,10 @@ class Replica:
             self.waiters.check()
         call_each(self._change_callbacks)
 
+    def is_registered(self) -> bool:
+        """Return True. A subclass that has a registry can delay the end of a recovery here."""
+        return True
+
     def on_peer_connected(self, peer: str) -> None:
         """Do nothing. A subclass can send the first message of a connection here."""
 
@@ -477,6 +502,10 @@ class Replica:
 
     def registered_directory(self, name: str) -> str | None:
         """Return None. A subclass that knows the members' data directories can return their IDs here."""
+        return None
+
+    def registered_process(self, name: str) -> RegisteredProcess | None:
+        """Return None. A subclass that knows the members' latest starts can return them here."""
         return None
 
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:

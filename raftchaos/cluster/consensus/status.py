@@ -70,6 +70,7 @@ def _quorum(node: RaftNode, *, stopped: bool) -> Quorum:
         missing=missing_count,
         recovering=recovering,
         disk_full=disk_full,
+        moved=tuple(sorted(node.recovery.moved_voters())) if recovering else (),
     )
 
 

@@ -225,6 +225,13 @@ class NodeRemovalResponse(ApiResponse, frozen=True):
     """The faults that may still be active on the node. They stay listed in the status until they are dismissed."""
 
 
+class MoveConfirmation(ApiResponse, frozen=True):
+    """The answer to a user's word that the voters with new addresses are no copies."""
+
+    voters: tuple[str, ...]
+    """The voters that were told to vote again."""
+
+
 class TargetGroup(ApiObject, frozen=True):
     """A node as a scrape target, in the format of Prometheus' HTTP service discovery."""
 

@@ -17,9 +17,16 @@ class Quorum(ApiObject, frozen=True, omit_defaults=True):
     missing: int
     """The number of additional voters that are needed for a majority, or 0 if a majority is reachable."""
     recovering: tuple[str, ...] = ()
-    """The reachable voters that do not count yet, because they were restored from a backup and have not caught up."""
+    """The reachable voters that do not count yet, because they were restored or have moved, and have not caught up."""
     disk_full: tuple[str, ...] = ()
     """The reachable members that do not count because their disk is full. The responding peer may be one of them."""
+    moved: tuple[str, ...] = ()
+    """Those of `recovering` that have a new address. They may be copies, but are not known to have lost data."""
+
+    @property
+    def restored(self) -> tuple[str, ...]:
+        """The recovering voters whose data directory is known to be a copy, or to be rolled back."""
+        return tuple(name for name in self.recovering if name not in self.moved)
 
     @property
     def available(self) -> tuple[str, ...]:

@@ -344,6 +344,12 @@ def subject_alt_names(hosts: Sequence[str]) -> list[x509.GeneralName]:
     return [_general_name(host) for host in dict.fromkeys(hosts)]
 
 
+def names_hosts(certificate: x509.Certificate, hosts: Sequence[str]) -> bool:
+    """Return whether each host is among a certificate's subject alternative names."""
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    return all(name in names for name in subject_alt_names(hosts))
+
+
 def _general_name(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(host))

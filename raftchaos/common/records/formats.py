@@ -128,6 +128,8 @@ HALTS: Final = Format("halts", 1, "move the file away, which discards any halts 
 """The emergency stops (halts) that are in effect on this peer."""
 ADDRESS_BOOK: Final = Format("address-book", 1, "delete the file; the peer writes it again at its next start")
 """The addresses of the other members, for commands that run while the peer is down."""
+RESIDENCE: Final = Format("residence", 1, "delete the file; the peer writes it again at its next start")
+"""The address at which this peer last ran with the right to vote."""
 PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
 """The servers of a proxied cluster, in the order of the proxy ports that were assigned to them."""
@@ -165,5 +167,5 @@ DATA_DIRECTORY_FILES: Final = {
 }
 """The formats of a data directory's files by glob pattern, in the order in which a starting peer checks them.
 
-Reports, the recording, the warnings and the address book are left out, because a peer can run without them.
+Reports, the recording, the warnings, the residence and the address book are left out: a peer can run without them.
 """

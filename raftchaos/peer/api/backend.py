@@ -13,7 +13,6 @@ from typing import Final
 from raftchaos._version import VERSION
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.results.collection import CollectionState
-from raftchaos.cluster.consensus.replica import Replica
 from raftchaos.cluster.leases.interface import Lease
 from raftchaos.cluster.messages.cluster import StateDifference
 from raftchaos.cluster.planning.admission import admit
@@ -57,6 +56,7 @@ from raftchaos.peer.health.reports import HealthReports
 from raftchaos.peer.health.score import NodeHealth
 from raftchaos.peer.kubernetes.account_review import AccountReviewer
 from raftchaos.peer.kubernetes.pod_lookup import resolve_pods
+from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.peer.objectives.collector import Collector
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
@@ -79,7 +79,7 @@ class PeerBackend:
     """The implementation of the `PeerServices` protocol. See that protocol for the details of each operation."""
 
     peer: PeerContext
-    replica: Replica
+    replica: PeerReplica
     agent: Agent
     halts: LocalHalts
     revert_checker: RevertChecker
@@ -140,6 +140,7 @@ class PeerBackend:
         self.confirm_reverts = self.revert_checker.confirm
         self.remove_node = self.membership.remove
         self.promote_node = self.membership.promote
+        self.confirm_move = self.replica.confirm_move
         self.proxies = SingleFlight(self.proxy_manager.records)
         self.remove_proxy = self.proxy_manager.remove
         self.temporary_proxies = self.proxy_manager.temporary

@@ -643,6 +643,10 @@ class PeerServices(Protocol):
         """
         ...
 
+    def confirm_move(self) -> tuple[str, ...]:
+        """Let the reachable voters that have new addresses vote again, if the quorum depends on it. Return them."""
+        ...
+
     # Halts
 
     async def halt(self, reason: str, halt_id: str = "") -> HaltResponse:

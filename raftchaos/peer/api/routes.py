@@ -144,6 +144,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("POST", "/nodes/{name}/uncordon", Role.OPERATOR, mutations.uncordon, cluster.NodeView),
     _api("POST", "/nodes/{name}/promote", Role.ADMIN, mutations.promote, cluster.NodeView),
     _api("DELETE", "/nodes/{name}", Role.ADMIN, mutations.remove_node, cluster.NodeRemovalResponse),
+    _api("POST", "/confirm-move", Role.ADMIN, mutations.confirm_move, cluster.MoveConfirmation),
     _api("GET", "/autopilot", Role.VIEWER, autopilot.show, AutopilotView, query=_CONSISTENCY_QUERY),
     _api("POST", "/autopilot", Role.ADMIN, autopilot.configure, AutopilotView, body=AutopilotBody),
     _api("GET", "/tasks", Role.VIEWER, queries.tasks, tasks.Tasks, query=_PAGE_QUERY),

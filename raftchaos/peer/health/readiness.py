@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.cluster.autopilot.wording import describe_rejoin_obstacle
-from raftchaos.cluster.consensus.replica import Replica
+from raftchaos.cluster.messages.quorum import Quorum
 from raftchaos.cluster.no_quorum import full_disk_remedy
 from raftchaos.common import limits
 from raftchaos.common.errors import DiskFull, HostEnvironmentError
@@ -35,6 +35,7 @@ from raftchaos.peer.agent.data_directory import DataDirectory, disk_space_proble
 from raftchaos.peer.agent.halts import reserve_space_for_halts
 from raftchaos.peer.agent.proxy_manager import ProxyManager
 from raftchaos.peer.agent.registration import Registration
+from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 from raftchaos.peer.lifecycle.rejoin import Rejoiner
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 
@@ -163,7 +164,7 @@ class ReadinessMonitor:
         directory: DataDirectory,
         peer: PeerContext,
         *,
-        replica: Replica,
+        replica: PeerReplica,
         agent: Agent,
         registration: Registration,
         rejoiner: Rejoiner,
@@ -204,7 +205,9 @@ class ReadinessMonitor:
             reasons.append(f"the event loop lags by more than {MAX_LOOP_LAG:g} s")
         if self._peer.clock.boot() - self._disk_check_started_at > _DISK_TIMEOUT_SECONDS:
             reasons.append(f"the data directory's disk has not responded for more than {_DISK_TIMEOUT_SECONDS:g} s")
-        if self._replica.recovering:
+        if self._replica.node.recovery.is_move_unconfirmed:
+            reasons.append("the peer has a new address, and cannot vote until a majority or a user has confirmed that")
+        elif self._replica.recovering:
             reasons.append("the peer was restored from a backup, and cannot vote until it has caught up with a leader")
         return [*reasons, *self._disk_problems]
 
@@ -236,6 +239,7 @@ class ReadinessMonitor:
             reasons += [
                 f"the last handshake with {name} failed: {refusal.reason}" for name, refusal in refusals.items()
             ]
+            reasons += self._address_problems(status.quorum)
         elif not status.ready:
             reasons.insert(0, "the peer has not caught up with the log yet")
         elif not self._registration.registered:
@@ -257,6 +261,24 @@ class ReadinessMonitor:
             is_expected_by_other_cluster=is_expected_elsewhere,
             incompatible_voters=self._replica.incompatible_voters,
         )
+
+    def _address_problems(self, quorum: Quorum) -> list[str]:
+        """Return how a change of addresses may keep this peer from the other voters, with the remedy."""
+        replica = self._replica
+        address = replica.config.advertise
+        if replica.has_lost_address:
+            return [
+                f"this peer advertises {address}, but its host has a new address; start it with that as --advertise, "
+                "and with --join and the API addresses of the other voters if they have changed too"
+            ]
+        silent_voters = [name for name in quorum.voters if name not in quorum.reachable]
+        if replica.former_address is None or quorum.has_quorum or not silent_voters:
+            return []
+        places = ", ".join(f"{name} at {replica.network.addresses.get(name)}" for name in silent_voters)
+        return [
+            f"this peer's address has changed from {replica.former_address} to {address}, and it does not find "
+            f"{places}; if they have new addresses too, start it with --join and their API addresses"
+        ]
 
     async def run(self) -> None:
         """Measure the event loop's lag and check the disk, until cancelled."""

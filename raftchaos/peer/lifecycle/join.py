@@ -59,6 +59,7 @@ from raftchaos.peer.lifecycle.handover import Handover
 from raftchaos.peer.lifecycle.join_addresses import ask_in_turn
 from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 from raftchaos.peer.lifecycle.pod_join import join_unless_founder
+from raftchaos.peer.lifecycle.residence import raise_if_duplicate
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.proxy.control.inherited import inherited_proxy_addresses, recall_orphan
 from raftchaos.proxy.control.listening import listen_on
@@ -96,6 +97,7 @@ async def open_replica(
     """
     identity = directory.identity
     assert identity is not None
+    raise_if_duplicate(directory.path)
     has_raft_files = identity.has_raft_files or PeerReplica.exists(directory.path)
     _check_ports(settings, handover or Handover())
     if not has_raft_files:
@@ -104,7 +106,7 @@ async def open_replica(
         if tls_identity is not None:
             tls_identity.resume(identity.cluster)
         if settings.join:
-            message = "%s says which cluster this peer belongs to; to join another one, use an empty data directory"
+            message = "this peer stays in the cluster of %s, and uses --join only to find that cluster again"
             LOGGER.info(message, directory.path)
         replica = PeerReplica.open(
             _replica_config(settings, directory, identity.cluster, tls_identity), machine, clock=clock

@@ -11,11 +11,14 @@ from collections.abc import Callable, Container, Mapping
 from typing import Any
 
 from raftchaos.cluster.consensus.replica import Replica
+from raftchaos.cluster.consensus.transport.duplicates import RegisteredProcess
 from raftchaos.cluster.replicated_log import ProposalResult
 from raftchaos.cluster.state_machine import version_gate
 from raftchaos.common import limits
 from raftchaos.common.errors import Refused
 from raftchaos.experiments.state.nodes import Node
+from raftchaos.peer.lifecycle import residence
+from raftchaos.peer.lifecycle.residence import Move, Residence
 
 LOGGER = logging.getLogger(__name__)
 
@@ -23,8 +26,9 @@ LOGGER = logging.getLogger(__name__)
 class PeerReplica(Replica):
     """A Raft replica with additional checks that are based on the registry.
 
-    The replica detects when its data directory has been replaced by an older copy. It refuses to propose a command if
-    any peer runs a raftchaos version that is too old for that command. It also measures commit latency.
+    The replica detects when its data directory has been replaced by an older copy, or runs at a new address. It refuses
+    to propose a command if any peer runs a raftchaos version that is too old for that command. It also measures commit
+    latency.
     """
 
     nodes: Callable[[], Mapping[str, Node]] = staticmethod(dict)
@@ -32,6 +36,97 @@ class PeerReplica(Replica):
     """
     revoked_directories: Callable[[], Container[str]] = staticmethod(tuple)
     """Returns the data directory IDs whose peers must never connect again. It is replaced like `nodes`."""
+
+    has_lost_address = False
+    """Whether this peer advertises an IP address that its host had at the previous start, but has no longer."""
+    _unrecorded_residence: Residence | None = None
+    _followed_nodes: Mapping[str, Node] | None = None
+    _followed_configuration_index = 0
+
+    async def start(self) -> None:
+        """Bind the Raft port and take part in the cluster, at first without a vote if this peer may be a copy."""
+        self._check_residence()
+        self.on_change(self._record_residence)
+        self.on_applied(self._follow_registry)
+        self._follow_registry()
+        await super().start()
+
+    def _check_residence(self) -> None:
+        config = self.config
+        current = self._unrecorded_residence = residence.current_residence(config.data_dir, config.advertise)
+        address_in_log = self.node.state.configuration.members.get(self.name, config.advertise)
+        previous = residence.read_residence(config.data_dir) or Residence(address_in_log)
+        self.has_lost_address = current.has_lost_address_of(previous)
+        if self.has_lost_address:
+            change = f"its host no longer has the address {current.address}"
+        else:
+            change = f"its address has changed from {previous.address} to {current.address}"
+        match residence.judge_move(previous, current):
+            case Move.UNPROVEN:
+                self.node.recovery.suspect_copy(f"{change}, so it may be a copy")
+            case Move.PROVEN:
+                LOGGER.info("%s runs from the same data directory as before, but %s", self.name, change)
+        self._record_residence()
+
+    def _record_residence(self) -> None:
+        if self._unrecorded_residence is not None and not self.recovering:
+            residence.write_residence(self.config.data_dir, self._unrecorded_residence)
+            self._unrecorded_residence = None
+
+    def _follow_registry(self) -> None:
+        """Dial the nodes at their registered addresses, and tell a connected process if another has registered."""
+        nodes = self.nodes()
+        if self._followed_nodes is nodes and self._followed_configuration_index == self.configuration_index:
+            return
+        former_nodes = self._followed_nodes or {}
+        self._followed_nodes = nodes
+        self._followed_configuration_index = self.configuration_index
+        for name, node in nodes.items():
+            if not node.incarnation or name == self.name:  # The incarnation is 0 until a peer first registers.
+                continue
+            connection = self.network.connections.get(name) if self.is_connected_to_node(name) else None
+            if connection is None or connection.peer_incarnation <= node.incarnation:
+                self.set_address(name, node.raft_address)
+            has_registered = name not in former_nodes or former_nodes[name].incarnation != node.incarnation
+            if has_registered and connection is not None and connection.peer_incarnation != node.incarnation:
+                self._send_last_start(name)
+
+    def meet(self, name: str, directory_id: str, raft_address: str) -> None:
+        """Dial a member at the address that it has given, if no leader can do so. The caller has authenticated it."""
+        is_member = self.registered_directory(name) in (None, directory_id) and not self.is_revoked(directory_id)
+        if is_member and self.leader is None and not self.is_connected(name):
+            self.reconnect(name, raft_address)
+
+    def seek_originals(self) -> None:
+        """Dial the voters at their registered addresses again, instead of the possible copies that this peer has met.
+
+        Call this on learning that the cluster has a quorum without them. If this peer is a copy too, the voters say so.
+        """
+        if self.leader is not None or not self.node.recovery.is_move_unconfirmed:
+            return
+        for name in self.members:
+            registered = self.registered_process(name)
+            connection = self.network.connections.get(name)
+            if registered is not None and (connection is None or name in self.node.state.moved_peers):
+                self.reconnect(name, registered.address)
+                if connection is not None:
+                    connection.abort()
+
+    @property
+    def former_address(self) -> str | None:
+        """The Raft address at which the cluster expects this peer, if the peer now advertises another."""
+        registered = self.registered_process(self.name)
+        return None if registered is None or registered.address == self.config.advertise else registered.address
+
+    def is_registered(self) -> bool:
+        """Return whether the registry records this start of the peer."""
+        registered = self.registered_process(self.name)
+        return registered is not None and registered.incarnation == self.config.incarnation
+
+    def registered_process(self, name: str) -> RegisteredProcess | None:
+        """Return the latest start of the node with this name, or None if there is no such node."""
+        node = self.nodes().get(name)
+        return None if node is None else RegisteredProcess(node.incarnation, node.raft_address)
 
     def is_revoked(self, directory_id: str) -> bool:
         """Return whether a data directory belonged to a node that a user has removed, or whose name was taken."""
@@ -51,7 +146,11 @@ class PeerReplica(Replica):
         return connection is not None and connection.peer_directory_id == self.registered_directory(name)
 
     def on_peer_connected(self, peer: str) -> None:
-        """Tell the connected peer which incarnation the registry records for it.
+        """Send the first message of a connection."""
+        self._send_last_start(peer)
+
+    def _send_last_start(self, peer: str) -> None:
+        """Tell a connected peer which incarnation the registry records for it.
 
         That peer can then detect whether its own data directory is outdated.
         """
@@ -77,7 +176,8 @@ class PeerReplica(Replica):
         )
         # Do not start a second recovery. After the first, a peer whose registry lags may still report the same
         # incarnation.
-        if is_unknown_start and message["directory"] == config.directory_id and not self.node.recovery.has_recovered:
+        is_news = registered_incarnation > config.incarnation or not self.node.recovery.has_recovered
+        if is_unknown_start and is_news and message["directory"] == config.directory_id:
             self.report_data_loss(f"{peer} knows of a later incarnation of this peer than the data directory records")
 
     async def propose(

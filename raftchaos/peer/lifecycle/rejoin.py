@@ -3,6 +3,9 @@
 While a peer is away, all voters that it knows may be replaced, and the autopilot may remove it. It therefore asks the
 APIs of the peers that it knows, and proves with its certificate who it is. The leader then connects to it. Only if a
 user has removed the peer does it exit. `raftchaos.peer.security.admission` is the side that answers.
+
+A peer that is asked and has no leader itself connects to the one that asks. That is how voters meet again after they
+have all got new addresses.
 """
 
 from __future__ import annotations
@@ -93,6 +96,8 @@ class Rejoiner:
         except RaftchaosError as error:  # This is usual without a quorum, which the status reports.
             LOGGER.debug("no peer has answered the request to rejoin: %s", error)
             return None
+        if outcome is RejoinOutcome.ACCEPTED:
+            self._replica.seek_originals()
         obstacle = None if outcome in (RejoinOutcome.ACCEPTED, RejoinOutcome.REMOVED) else outcome
         if obstacle not in (None, self.obstacle):
             LOGGER.error("%s", describe_rejoin_obstacle(outcome))
@@ -103,7 +108,7 @@ class Rejoiner:
 async def request_rejoin(
     settings: PeerSettings, directory_id: str, nodes: Mapping[str, Node], tls_identity: PeerIdentity | None
 ) -> RejoinOutcome:
-    """Ask some of the known nodes and then the addresses of `--join`, until one answers.
+    """Ask some of the known nodes and the addresses of `--join`, until one answers.
 
     Raises:
         RaftchaosError: If no peer with a quorum has answered.
@@ -114,7 +119,11 @@ async def request_rejoin(
         raft_address=advertised_address(settings.raft_listen, settings.advertise),
         api_address=advertised_address(settings.listen, settings.advertise),
     )
-    addresses = [*_choose_addresses(nodes, settings.name), *settings.join]
+    known_addresses = _choose_addresses(nodes, settings.name)
+    own_node = nodes.get(settings.name)
+    # If this peer has a new address, the others may have too, and each former address would cost a timeout.
+    has_moved = own_node is not None and own_node.raft_address != body.raft_address
+    addresses = [*settings.join, *known_addresses] if has_moved else [*known_addresses, *settings.join]
     if not addresses:
         raise Unreachable("this peer knows no other")
 

@@ -9,6 +9,7 @@ from raftchaos.common.errors import Conflict, HostEnvironmentError, RaftchaosErr
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.lifecycle.join import removed_error
 from raftchaos.peer.lifecycle.peer_replica import PeerReplica
+from raftchaos.peer.lifecycle.residence import mark_duplicate
 
 
 class ShutdownMonitor:
@@ -50,7 +51,7 @@ class ShutdownMonitor:
         """Raise an error if this peer cannot continue.
 
         A peer cannot continue if its raftchaos release is incompatible with the cluster, a user has removed it from the
-        cluster, a copy of it has taken its place, or its Raft replica has stopped.
+        cluster, it duplicates a running peer, a copy of it has taken its place, or its Raft replica has stopped.
         """
         replica = self._replica
         if self._machine.incompatibility_reason:
@@ -58,6 +59,8 @@ class ShutdownMonitor:
             raise HostEnvironmentError(self._machine.incompatibility_reason, hint=hint)
         if self.removed:
             raise removed_error(replica.name)
+        if replica.duplicate_reason is not None:
+            raise mark_duplicate(self._directory.path, replica.duplicate_reason)
         self._check_superseded()
         if replica.stopped.is_set():
             if isinstance(replica.failure, RaftchaosError):
@@ -86,7 +89,8 @@ class ShutdownMonitor:
         """Raise `Conflict` if a later incarnation of this peer has registered with the cluster.
 
         An *incarnation* is one start of a peer, and has a number that increases with every start. This process is still
-        running, so a later incarnation must have been started from a copy of this data directory.
+        running, so a later incarnation must have been started from a copy of this data directory. The leader sends the
+        log that says so only once that copy no longer responds.
 
         Before raising, this method advances the stored incarnation number, so that the peer can register again when it
         next starts from this directory. The peer then does not vote until it has caught up with the Raft log.
@@ -100,8 +104,7 @@ class ShutdownMonitor:
             self._directory.advance_incarnation(registry_entry.incarnation)
             raise Conflict(
                 f"a later incarnation of {registry_entry.name} is registered, from a copy of this data directory",
-                hint="if the other peer is no longer running (you restored an older copy), start this peer again; "
-                "otherwise stop one of the two and disable its service, or they will keep replacing each other",
+                hint="that peer no longer responds; start this one again to take its place",
             )
 
 

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from raftchaos.cluster.autopilot.failed_nodes import judge_rejoin
-from raftchaos.cluster.consensus.replica import Replica
 from raftchaos.cluster.messages.autopilot import RejoinBody, RejoinOutcome
 from raftchaos.cluster.messages.cluster import JoinBody, JoinResponse
+from raftchaos.cluster.no_quorum import no_quorum_message
 from raftchaos.cluster.state_machine.commands import (
     SpendJoinToken,
 )
 from raftchaos.common import limits
-from raftchaos.common.errors import Refused
+from raftchaos.common.errors import NoQuorum, Refused
 from raftchaos.common.identity.certificates import (
     public_key_digest,
     public_key_from_csr,
@@ -23,6 +23,7 @@ from raftchaos.common.identity.certificates import (
 )
 from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.peer.agent.membership import MembershipManager
+from raftchaos.peer.lifecycle.peer_replica import PeerReplica
 from raftchaos.peer.security.access import AccessManager
 from raftchaos.peer.security.identity import PeerIdentity
 
@@ -30,7 +31,7 @@ from raftchaos.peer.security.identity import PeerIdentity
 class Admission:
     """Admits joining peers on behalf of the API server. Implements the protocol `AdmissionServices`."""
 
-    def __init__(self, access: AccessManager, replica: Replica, membership: MembershipManager) -> None:
+    def __init__(self, access: AccessManager, replica: PeerReplica, membership: MembershipManager) -> None:
         self._access = access
         self._replica = replica
         self._membership = membership
@@ -53,7 +54,15 @@ class Admission:
         return JoinResponse(cluster_id, members, certificate, identity.contexts.authorities.decode())
 
     async def readmit(self, body: RejoinBody, *, is_certificate_expired: bool) -> RejoinOutcome:
-        """Decide whether a peer may rejoin. If so, have the leader connect to it, and readmit it if need be."""
+        """Decide whether a peer may rejoin. If so, have the leader connect to it, and readmit it if need be.
+
+        Raises:
+            NoQuorum: If that cannot be decided. This peer then connects to the other, since both may have moved.
+        """
+        self._replica.meet(body.name, body.directory_id, body.raft_address)
+        status = self._replica.status()
+        if not status.quorum.has_quorum:  # Do not wait, because the peer has further addresses to try.
+            raise NoQuorum(no_quorum_message(status))
         # The answer may make the peer exit, so it must not come from an outdated state.
         await self._replica.read_barrier(timeout=limits.WRITE_TIMEOUT)
         state = self._access.peer.state

@@ -25,6 +25,7 @@ from raftchaos.common.identity.certificates import (
     create_csr,
     fingerprint_of,
     load_certificates,
+    names_hosts,
     validity_of,
 )
 from raftchaos.common.identity.keystore import Keystore
@@ -218,6 +219,7 @@ class PeerIdentity:
         """Cache the values that are needed every second."""
         self.validity = validity_of(self.certificate)
         self.fingerprint = self._find_fingerprint()
+        self._lacks_hosts = not self.uses_external_ca and not names_hosts(self.certificate, self.hosts)
         self._trusted_fingerprints = (
             [] if self.uses_external_ca else [fingerprint_of(ca) for ca in self.folder.authorities()]
         )
@@ -329,13 +331,14 @@ class PeerIdentity:
         self._refresh_cache()
 
     def renewal_due(self) -> bool:
-        """Return whether this peer's certificate should be renewed.
+        """Return whether this peer's certificate should be renewed, because of its age or of a new address.
 
         The result is false for `MIN_RENEWAL_INTERVAL_SECONDS` after a certificate was received. A new certificate can
         seem due for renewal only if this peer's clock differs by days from the signing peer's clock, and then renewing
         again would not help.
         """
-        return self._clock.boot() >= self._no_renewal_before and self.validity.is_renewal_due(self.now())
+        is_outdated = self._lacks_hosts or self.validity.is_renewal_due(self.now())
+        return self._clock.boot() >= self._no_renewal_before and is_outdated
 
     def _sign_own_certificate(self, authority: CertificateAuthority) -> None:
         chain = self.sign(authority, self.certificate_request(), self.name, self.directory_id, self.hosts)

@@ -239,6 +239,9 @@ class VirtualPeer:
     def on_peer_message(self, peer: str, message: Message) -> None:
         self.cluster.other_messages.append((peer, self.name, message))
 
+    def is_registered(self) -> bool:
+        return True
+
     def on_status_change(self) -> None: ...
     def on_tick(self) -> None: ...
     def on_snapshot(self, seconds: float) -> None: ...

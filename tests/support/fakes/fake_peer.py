@@ -381,6 +381,9 @@ class FakePeer:
         if name not in self.machine.state.nodes:
             raise NotFound(f"there is no node {name!r}")
 
+    def confirm_move(self) -> tuple[str, ...]:
+        return ()
+
     async def remove_node(self, name: str) -> None:
         self.write(commands.RemoveNode(name))
 

@@ -114,6 +114,18 @@ def test_a_peer_without_the_ca_key_starts_with_an_expired_certificate(tmp_path: 
         assert restarted.renewal_due()
 
 
+def test_a_new_address_needs_a_new_certificate(tmp_path: Path) -> None:
+    """Prometheus checks the address against the certificate."""
+    assert not founder(tmp_path).renewal_due()
+    moved = peer(tmp_path, "a", advertise="10.0.0.2")
+    moved.resume(CLUSTER)
+    authority = moved.ca_with_key()
+    assert authority is not None
+    assert moved.renewal_due()
+    moved.renew(authority)
+    assert not moved.renewal_due()
+
+
 def test_a_clock_skew_of_days_does_not_cause_endless_renewals(tmp_path: Path) -> None:
     clock = FakeWallClock()
     first = founder(tmp_path)

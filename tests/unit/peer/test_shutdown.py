@@ -47,6 +47,7 @@ class FakeReplica(SimpleNamespace):
 
     def __init__(self, **fields: Any) -> None:
         self.data_losses: list[str] = []
+        self.duplicate_reason = None
         super().__init__(name="a", stopped=asyncio.Event(), report_data_loss=self.data_losses.append, **fields)
 
 

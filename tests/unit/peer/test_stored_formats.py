@@ -102,6 +102,7 @@ def test_every_format_has_a_pinned_schema_and_is_checked_at_the_start() -> None:
         formats.READINGS,
         formats.WARNINGS,
         formats.ADDRESS_BOOK,
+        formats.RESIDENCE,
     } == set(formats.DATA_DIRECTORY_FILES.values())
 
 

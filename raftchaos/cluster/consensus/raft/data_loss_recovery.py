@@ -12,6 +12,9 @@ Revisited" (Liskov and Cowling, 2012, 4.3).
 If the other voters do not form a majority, the confirmation entry is never committed, and an operator has to run
 `raftchaos node force-new-cluster`.
 
+A peer that has *moved* to a new address may be a copy whose original has gone on voting, so it recovers in the same
+way. It has lost nothing if it is no copy, so an operator can end that recovery with `raftchaos node confirm-move`.
+
 The *journal* holds the peer's log and vote, and a *configuration* is the list of members as of some log entry.
 """
 
@@ -57,6 +60,8 @@ class DataLossRecovery:
         self._contact_deadline: float | None = None
         self.has_recovered = False
         """Whether a recovery has ended since this peer started."""
+        self.is_move_unconfirmed = False
+        """Whether a new address is the only reason for the recovery. That recovery is not stored in the journal."""
         if state.journal.recovering:
             self._begin("its data directory is a copy, or was rolled back")
 
@@ -76,6 +81,28 @@ class DataLossRecovery:
             names.add(state.name)
         return names
 
+    def moved_voters(self) -> set[str]:
+        """Return those of the `recovering_voters` that `confirm_move` would allow to vote."""
+        own_name = {self._state.name} if self.is_move_unconfirmed else set()
+        return self.recovering_voters() & (self._state.moved_peers | own_name)
+
+    # Moves
+
+    def suspect_copy(self, evidence: str) -> None:
+        """Do not vote, because this peer has moved and may be a copy. Call this before the first tick of each start."""
+        state = self._state
+        has_other_members = bool(state.configuration.members.keys() - {state.name})
+        if has_other_members and not state.journal.recovering:
+            self.is_move_unconfirmed = True
+            state.journal.recovering = True
+            self._begin(evidence)
+
+    def confirm_move(self) -> None:
+        """Vote again, on an operator's word that this peer is no copy. A known loss of data still prevents that."""
+        if self.is_move_unconfirmed:
+            logger.warning("%s votes again, because a user has confirmed that it has moved", self._state.name)
+            self._end()
+
     # Detecting a loss of data. `storage.hard_state` detects a copied data directory, but the rollback of a whole disk
     # leaves no trace on that disk. On each new connection, the other peers therefore report what they know about this
     # peer.
@@ -83,8 +110,9 @@ class DataLossRecovery:
     def report_data_loss(self, evidence: str) -> None:
         """Stop voting, because this peer has lost data. `evidence` is the reason given in the logged warning."""
         state = self._state
-        if state.journal.recovering:
+        if state.journal.recovering and not self.is_move_unconfirmed:
             return
+        self.is_move_unconfirmed = False
         state.journal.set_recovering(True)
         if state.role is not Role.FOLLOWER:
             # This makes a leader or candidate step down.
@@ -99,7 +127,7 @@ class DataLossRecovery:
         """
         state = self._state
         if state.journal.recovering:
-            state.network.send(peer, {"type": "recovery_status", "recovering": True})
+            state.network.send(peer, self._status_message())
         if acknowledged_index >= state.journal.first_index:
             term = state.journal.term_at(acknowledged_index)
             state.send(peer, {"type": "last_acknowledged", "index": acknowledged_index, "entry_term": term})
@@ -132,6 +160,15 @@ class DataLossRecovery:
             )
         self.report_data_loss(f"it is the only voter in its own log, but {peer} knows of later members")
 
+    def on_announcement(self, peer: str, message: Message) -> None:
+        """Handle a `recovery_status` message."""
+        if message["moved"]:
+            self._state.moved_peers.add(peer)
+        else:
+            self._state.moved_peers.discard(peer)
+        self.on_status(peer, message)
+        self._state.owner.on_status_change()
+
     def on_status(self, peer: str, message: Message) -> None:
         """Record whether the sender of a message is recovering. The message must have the field `recovering`."""
         peers = self._state.recovering_peers
@@ -156,9 +193,13 @@ class DataLossRecovery:
     def _announce_status(self) -> None:
         state = self._state
         for peer in sorted(state.connected):
-            state.network.send(peer, {"type": "recovery_status", "recovering": state.journal.recovering})
+            state.network.send(peer, self._status_message())
         state.owner.on_status_change()
         state.owner.wake()
+
+    def _status_message(self) -> Message:
+        recovering = self._state.journal.recovering
+        return {"type": "recovery_status", "recovering": recovering, "moved": self.is_move_unconfirmed}
 
     # Ending the recovery
 
@@ -178,8 +219,9 @@ class DataLossRecovery:
             self._finish()
         elif state.leader is not None:
             # The proposal is repeated because it may be lost. The confirmation entry may also arrive inside a snapshot,
-            # in which case this peer would not notice the entry.
-            if now() >= self._proposed_at + state.timeouts.election_min:
+            # in which case this peer would not notice the entry. It follows this process's registration in the
+            # log, so the majority that commits it no longer counts the vote of an original that may still run.
+            if now() >= self._proposed_at + state.timeouts.election_min and state.owner.is_registered():
                 self._proposed_at = now()
                 self._propose_confirmation(self._request_id)
         elif now() >= self._contact_deadline:
@@ -203,7 +245,7 @@ class DataLossRecovery:
             self._contact_deadline = math.inf
 
     def _log_if_majority_is_lost(self) -> bool:
-        recovering_voters = self.recovering_voters()
+        recovering_voters = self.recovering_voters() - self.moved_voters()
         if not needs_new_cluster(len(self._state.configuration.voters), len(recovering_voters)):
             return False
         verb = "was" if len(recovering_voters) == 1 else "were"
@@ -215,6 +257,10 @@ class DataLossRecovery:
         return True
 
     def _finish(self) -> None:
-        self._state.journal.set_recovering(False)
         self.has_recovered = True
+        self._end()
+
+    def _end(self) -> None:
+        self.is_move_unconfirmed = False
+        self._state.journal.set_recovering(False)
         self._announce_status()

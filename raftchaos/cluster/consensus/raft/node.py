@@ -246,6 +246,11 @@ class RaftNode:
         self.recovery.report_data_loss(evidence)
         self._handle_role_change()
 
+    def confirm_move(self) -> None:
+        """Vote again if only a new address has prevented that; see `DataLossRecovery.confirm_move`."""
+        self.recovery.confirm_move()
+        self.election_timer.expire_if_only_voter()
+
     # A full disk
 
     def report_full_disk(self) -> None:
@@ -353,6 +358,7 @@ class RaftNode:
         state = self.state
         state.connected.discard(peer)
         state.recovering_peers.discard(peer)
+        state.moved_peers.discard(peer)
         state.full_disk_peers.discard(peer)
         self._forget_if_leader(peer)
         state.owner.on_status_change()
@@ -379,7 +385,9 @@ class RaftNode:
         elif kind == "apply_command":
             self._on_forwarded_command(sender, message)
         elif kind == "recovery_status":
-            self.recovery.on_status(sender, message)
+            self.recovery.on_announcement(sender, message)
+        elif kind == "confirm_move":
+            self.confirm_move()
         else:
             self.state.owner.on_peer_message(sender, message)
 

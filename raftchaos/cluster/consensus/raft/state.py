@@ -59,6 +59,9 @@ class RaftOwner(Protocol):
     def on_snapshot(self, seconds: float) -> None:
         """Record how long it took to serialize a snapshot."""
 
+    def is_registered(self) -> bool:
+        """Return whether the applied state names this process as the peer, so that the voters reject earlier ones."""
+
     def on_peer_connected(self, peer: str) -> None:
         """Handle a new connection, on which nothing has been sent yet."""
 
@@ -89,6 +92,8 @@ class RaftState:
     """The names of the peers to which this peer has a connection."""
     recovering_peers: set[str] = field(default_factory=set)
     """Connected peers that have reported that they are recovering from a loss of data."""
+    moved_peers: set[str] = field(default_factory=set)
+    """The connected peers that have reported a new address as their only reason to recover."""
     full_disk_peers: set[str] = field(default_factory=set)
     """Connected peers that have reported that their disk is full."""
     newest_committed_configuration: int = 0

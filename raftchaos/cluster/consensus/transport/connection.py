@@ -11,6 +11,7 @@ import socket
 from collections.abc import Mapping
 from typing import Any, Final, Protocol
 
+from raftchaos.cluster.consensus.transport.duplicates import Incumbent
 from raftchaos.cluster.consensus.transport.handshake import MAX_HELLO_BYTES, RejectionLog
 from raftchaos.common.records import wire
 from raftchaos.common.system.portability import open_socket_of
@@ -57,6 +58,8 @@ class Connection(asyncio.Protocol):
         self.peer_directory_id: str | None = None
         self.peer_incarnation = 0
         """The other side's start counter, which increases with each restart. The owner sets it during the handshake."""
+        self.incumbent: Incumbent | None = None
+        """The process at the other end. The owner sets it during the handshake."""
         self.socket_address: object = None
         self.certificate: Mapping[str, Any] | None = None
         """The other side's certificate, as verified by TLS."""

@@ -70,6 +70,8 @@ class Refusal(Struct, frozen=True, tag="refused"):
     """The index of the configuration on which the refusal is based."""
     denies_membership: bool = False
     """Whether the refused peer is not a member. This is how a peer learns that it was removed while disconnected."""
+    is_duplicate: bool = False
+    """Whether the refused peer has started beside a registered one with the same data directory, which responds."""
 
     @property
     def is_about_protocol(self) -> bool:

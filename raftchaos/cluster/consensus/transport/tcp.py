@@ -30,6 +30,7 @@ from raftchaos.cluster.consensus import codec
 from raftchaos.cluster.consensus.config import ReplicaConfig
 from raftchaos.cluster.consensus.transport import handshake
 from raftchaos.cluster.consensus.transport.connection import KEEPALIVE_REQUEST, Connection
+from raftchaos.cluster.consensus.transport.duplicates import Incumbent, RegisteredProcess
 from raftchaos.cluster.consensus.transport.handshake import HandshakeRefused, Hello, PeerIdentity, Refusal, RejectionLog
 from raftchaos.cluster.consensus.transport.messages import validate
 from raftchaos.cluster.consensus.transport.other_cluster import OtherClusterDetector, tls_server_name
@@ -107,6 +108,9 @@ class NetworkListener(Protocol):
 
     def registered_directory(self, name: str) -> str | None:
         """Return the data directory ID that the replicated state records for a member, if it records one."""
+
+    def registered_process(self, name: str) -> RegisteredProcess | None:
+        """Return the latest start of a member that the replicated state records, if it records one."""
 
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
         """Handle the hello of an authenticated peer of this cluster, before the peer is admitted or refused."""
@@ -400,6 +404,7 @@ class TcpNetwork:
             self._send_hello(connection, to=None)
         connection.peer_incarnation = hello.identity.incarnation
         connection.peer_directory_id = hello.identity.directory_id
+        connection.incumbent = Incumbent(hello.identity, partial(self.send, hello.identity.name))
         self._unidentified.pop(connection, None)
         return self._make_current(connection, hello.identity.name)
 
@@ -439,6 +444,10 @@ class TcpNetwork:
         membership_may_be_outdated = self._listener.leader is None
         if connection.peer not in (None, peer.name):
             raise HandshakeRefused(f"expected {connection.peer}, but {peer.name} responded")
+        current = self.connections.get(peer.name)
+        if current is not None and current.incumbent is not None and not current.is_closing:
+            registered = self._listener.registered_process(peer.name)
+            current.incumbent.check_rival(peer, registered, asyncio.get_running_loop().time())
         if peer.name not in self.addresses:
             unknown_peer_count = len(self.connections.keys() - self.addresses.keys())
             if not membership_may_be_outdated or unknown_peer_count >= limits.MAX_NODES:
@@ -502,7 +511,13 @@ class TcpNetwork:
                 connection.socket_address, reason, shorten_message(str(error), limits.MAX_REASON_LENGTH)
             )
             return False
-        return self._notify(self._listener.on_received, connection.peer, message)
+        if message["type"] == "liveness_probe":
+            self.send(connection.peer, {**message, "type": "liveness_reply"})
+        elif message["type"] != "liveness_reply":
+            return self._notify(self._listener.on_received, connection.peer, message)
+        elif connection.incumbent is not None:
+            connection.incumbent.on_reply(message["number"])
+        return True
 
     def on_closed(self, connection: Connection, error: Exception | None) -> None:
         """Forget a connection that has ended."""

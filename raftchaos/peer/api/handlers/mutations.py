@@ -23,6 +23,7 @@ from raftchaos.cluster.messages.cluster import (
     HaltBody,
     JoinBody,
     JoiningRelease,
+    MoveConfirmation,
     NodeRemovalResponse,
     ReloadResponse,
     RemovalResponse,
@@ -244,6 +245,12 @@ async def promote(context: Context, request: web.Request) -> web.StreamResponse:
     name = request.match_info["name"]
     await await_write(context, context.services.promote_node(name))
     return _node_response(context, name)
+
+
+async def confirm_move(context: Context, request: web.Request) -> web.StreamResponse:
+    """Confirm that the voters with new addresses are no copies, so that they vote again. This needs no quorum."""
+    await parse_body(request, EmptyBody)
+    return json_response(MoveConfirmation(context.services.confirm_move(), **context.envelope_after_write))
 
 
 async def join(context: Context, request: web.Request) -> web.StreamResponse:

@@ -100,6 +100,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("POST", "/nodes/{name}/drain"): ("node-2", None),
         ("POST", "/nodes/{name}/uncordon"): ("node-2", None),
         ("POST", "/nodes/{name}/promote"): ("node-2", None),
+        ("POST", "/confirm-move"): ("", None),
         ("DELETE", "/nodes/{name}"): ("node-2", None),
         ("GET", "/analytics/anomalies"): ("", None),
         ("GET", "/analytics/metrics"): ("", None),
