@@ -162,6 +162,15 @@ groups:
         annotations:
           summary: "{{ $labels.caller }} has begun to fail the experiment {{ $labels.experiment }}."
           runbook_url: https://raftchaos.example/docs/guides/runbooks/cell-began-to-fail.md
+      - alert: RaftchaosScheduleSkipped
+        # Only the leader exports schedules, so the window bridges an election. `for` outlasts it, which ignores the
+        # moment between the end of a long task and the next run.
+        expr: max by (job, schedule) (max_over_time(raftchaos_schedule_skipping[5m])) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The schedule {{ $labels.schedule }} keeps skipping its runs."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks/schedule-skipped.md
       - alert: RaftchaosAnalystStuck
         # The peer replaces an analyst as soon as it is stuck, so one that hangs again and again shows only in its restarts.
         expr: >-

@@ -524,6 +524,22 @@ tests:
     alert_rule_test:
       - {eval_time: 5m, alertname: RaftchaosCellBeganToFail, exp_alerts: []}
 
+  - name: a schedule is skipped through an election, and then runs
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_schedule_skipping{job="j", instance="a", schedule="nightly"}', values: "1x6 stale"}
+      - {series: 'raftchaos_schedule_skipping{job="j", instance="b", schedule="nightly"}', values: "_x9 1x8 stale"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: RaftchaosScheduleSkipped, exp_alerts: []}
+      - eval_time: 12m
+        alertname: RaftchaosScheduleSkipped
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, schedule: nightly}
+            exp_annotations:
+              summary: "The schedule nightly keeps skipping its runs."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks/schedule-skipped.md
+      - {eval_time: 25m, alertname: RaftchaosScheduleSkipped, exp_alerts: []}
+
   - name: a receiver of notifications does not answer
     interval: 1m
     input_series:

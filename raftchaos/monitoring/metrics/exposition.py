@@ -25,7 +25,12 @@ from raftchaos.monitoring.metrics.peer_series import (
     reporting_families,
 )
 from raftchaos.monitoring.metrics.source import MetricsSource
-from raftchaos.monitoring.metrics.task_series import TaskSeries, failing_cells_family, task_counter_families
+from raftchaos.monitoring.metrics.task_series import (
+    TaskSeries,
+    failing_cells_family,
+    skipping_schedules_family,
+    task_counter_families,
+)
 
 
 class MetricsExporter:
@@ -54,6 +59,7 @@ class MetricsExporter:
             *raft_families(source, counts),
             *task_counter_families(counts),
             failing_cells_family(source.state, is_leader=source.status().role == "leader"),
+            skipping_schedules_family(source.state, is_leader=source.status().role == "leader"),
             *fault_families(source, counts),
             *traffic_families(source.traffic),
             *analytics_families(report, source.health_score(), counts, source.dropped_analyst_messages),

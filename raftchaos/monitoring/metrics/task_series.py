@@ -19,6 +19,7 @@ from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.task_summary import decode_summary
 from raftchaos.common import limits
 from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.schedules import Schedule
 from raftchaos.experiments.state.statuses import TaskStatus
 from raftchaos.experiments.state.tasks import Task
 from raftchaos.monitoring.metrics.catalog.metric import OTHER
@@ -177,3 +178,26 @@ def _completed_samples(state: ClusterState) -> list[Sample]:
         labels = (result if result in RESULTS else OTHER, mode)
         counts[labels] = counts.get(labels, 0) + count
     return [((result, mode), float(count)) for (result, mode), count in counts.items()]
+
+
+_REPEATED_SKIPS = 2
+"""One skipped run can have a passing cause. Waiting for a third would hide a weekly schedule for another week."""
+
+
+def skipping_schedules_family(state: ClusterState, *, is_leader: bool) -> Family:
+    """Return a series for each schedule that keeps skipping its runs. As with cells, only the leader has any."""
+    names = sorted(name for name, schedule in state.schedules.items() if is_leader and _is_skipping(schedule, state))
+    return family("raftchaos_schedule_skipping", [((name,), 1) for name in names])
+
+
+def _is_skipping(schedule: Schedule, state: ClusterState) -> bool:
+    """Return whether the latest firings were skipped, although no user has asked for that."""
+    if schedule.suspended or any(firing.task in state.tasks for firing in schedule.firings):
+        return False
+    unfrozen_firings = [
+        firing
+        for firing in schedule.firings
+        if firing.task or not any(freeze.from_ms <= firing.at_ms < freeze.to_ms for freeze in state.freezes.values())
+    ]
+    count = min(_REPEATED_SKIPS, schedule.history_limit)
+    return len(unfrozen_firings) >= count and not any(firing.task for firing in unfrozen_firings[-count:])

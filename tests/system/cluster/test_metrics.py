@@ -59,11 +59,12 @@ UNCHANGED: Final = {
 """The exported families that a short, successful experiment does not change, each with the reason."""
 EMPTY: Final = {
     "raftchaos_cell_failing_since_timestamp_seconds",
+    "raftchaos_schedule_skipping",
     "raftchaos_objective_series",
     "raftchaos_objective_status",
     *(metric.name for metric in SERIES_METRICS),
 }
-"""The families that have no series without an objective or a failing cell, or in the first minutes."""
+"""The families that have no series at first, or without an objective, a failing cell or a skipped schedule."""
 
 
 def scrape(peer: PeerProcess) -> Samples:

@@ -27,18 +27,19 @@ from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunId
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.state.cells import CellDefinition, CellHistory, CellResult, StoredCell
+from raftchaos.experiments.state.schedules import Firing, Freeze, Schedule, ScheduleTiming
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.monitoring.live_events import LiveEvents
 from raftchaos.monitoring.metrics.catalog import METRICS, max_series
 from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.exposition import MetricsExporter
-from raftchaos.monitoring.metrics.task_series import failing_cells_family
+from raftchaos.monitoring.metrics.task_series import failing_cells_family, skipping_schedules_family
 from raftchaos.monitoring.peer_health import DriftReport
 from raftchaos.probes.traffic.operations import Operation
 from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from tests.support.analytics.insights import WARNING
-from tests.support.core.state_machine_driver import finish_command
+from tests.support.core.state_machine_driver import finish_command, orchestration, step
 from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FakeMetricsSource, FixedClock, large_cluster_source
 from tests.support.requirements import require_programs
 from tests.support.sample_objectives import objective
@@ -250,6 +251,26 @@ def test_only_a_leader_reports_lagging_members(source: FakeMetricsSource, metric
     assert not [name for name, _ in scrape(metrics) if name == "raftchaos_raft_member_lag_entries"]
     source.members_behind = {"node-2": 3}
     assert scrape(metrics)[key("raftchaos_raft_member_lag_entries", node="node-2")] == 3
+
+
+def test_the_leader_reports_a_schedule_that_keeps_skipping_unless_a_user_has_asked_for_that() -> None:
+    ran = Firing(1, task="t")
+    skipped = Firing(2, reason="a warning")
+    frozen = Firing(10, reason="a freeze")
+    schedule = Schedule("", orchestration("parallel", step("one", 1)), ScheduleTiming("* * * * *"))
+    schedules = {
+        "twice": replace(schedule, firings=(ran, skipped, skipped)),
+        "without-history": replace(schedule, firings=(skipped,), history_limit=1),
+        "once": replace(schedule, firings=(ran, skipped)),
+        "new": schedule,
+        "again-running": replace(schedule, firings=(skipped, skipped, ran)),
+        "frozen": replace(schedule, firings=(ran, frozen, frozen)),
+        "suspended": replace(schedule, firings=(skipped, skipped), suspended=True),
+    }
+    state = ClusterState(schedules=schedules, freezes={"f": Freeze("f", 5, 15, "")})
+    samples = skipping_schedules_family(state, is_leader=True).samples
+    assert [sample.labels["schedule"] for sample in samples] == ["twice", "without-history"]
+    assert skipping_schedules_family(state, is_leader=False).samples == []
 
 
 def test_only_the_leader_reports_a_failing_cell_and_only_until_it_is_accepted() -> None:

@@ -48,6 +48,7 @@ class DynamicLabel(Enum):
     CELL_DEPENDENCY = "its dependency, if any"
     CELL_FAULT = "its column in the table"
     CELL_ENVIRONMENT = "its environment, if any"
+    SCHEDULES = "names of the schedules that are being skipped"
     NAMESPACES = "namespaces of the experiments in Kubernetes that have not ended"
     RESOURCES = f"names of the experiments in Kubernetes that have not ended (the newest {limits.MAX_TASK_SERIES})"
     """The names of the ChaosOrchestration resources, each of which defines an experiment in Kubernetes."""
@@ -73,6 +74,7 @@ class DynamicLabel(Enum):
             DynamicLabel.OBJECTIVES: 0,
             DynamicLabel.SERIES: 0,
             DynamicLabel.CELLS: 0,
+            DynamicLabel.SCHEDULES: 0,
         }.get(self, 1)
 
 

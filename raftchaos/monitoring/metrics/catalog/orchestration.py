@@ -142,6 +142,14 @@ METRICS: Final = (
         },
     ),
     Metric(
+        name="raftchaos_schedule_skipping",
+        type="gauge",
+        unit="0 or 1",
+        description="1 for a schedule that has skipped its last two runs, apart from freezes; exported only by the "
+        "leader",
+        labels={"schedule": DynamicLabel.SCHEDULES},
+    ),
+    Metric(
         "raftchaos_blast_radius_nodes",
         "gauge",
         "nodes",
