@@ -39,7 +39,7 @@ _CONTROL_CHARACTERS: Final = dict.fromkeys([*range(32), *range(127, 160)], "?")
 """A `str.translate` table that replaces each control character with a question mark."""
 
 _NODE_ABSENCE_TEMPLATES: Final[dict[str, str]] = {
-    InterruptReason.RESTART: "the peer on {} was restarted",
+    InterruptReason.RESTART: "the peer on {} was stopped or restarted",
     InterruptReason.NODE_FAILED: "the cluster lost {}",
     InterruptReason.LEASE: "{} lost contact with the cluster",
     NODE_DRAINED: "{} was drained",

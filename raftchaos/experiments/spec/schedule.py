@@ -81,9 +81,8 @@ class ScheduleSpec(SpecModel):
     suspend: Annotated[bool, "Whether the schedule is suspended; default false."] = False
     run_despite_warnings: Annotated[
         bool,
-        'Whether a task starts although an objective or a target node has an "Act now" warning, '
-        "or the state of a target or of an objective with a limit is unknown; default "
-        "false.",
+        "Whether a task starts although a target node, or an objective that the steady state names, has an "
+        '"Act now" warning or is in an unknown state; default false.',
     ] = False
     history_limit: Annotated[
         int,

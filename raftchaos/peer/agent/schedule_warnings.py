@@ -1,4 +1,4 @@
-"""Decides whether the warnings of its target nodes keep a due schedule from starting a task.
+"""Decides whether a warning that concerns its experiment keeps a due schedule from starting a task.
 
 Nobody watches a scheduled experiment start, so it must not add a fault to a service that is already in trouble.
 Warnings are not replicated. The nodes report them to the leader, and only the outcome enters the log.
@@ -43,18 +43,23 @@ class ClusterWarnings(Protocol):
         """The objectives that could be beyond their limit without a warning."""
 
 
-def find_obstacle(answers: ClusterWarnings, targets: Collection[str]) -> Obstacle | None:
-    """Return the worst breach at a target node or of an objective, or else an unknown target or objective, if any.
+def find_obstacle(answers: ClusterWarnings, targets: Collection[str], objectives: Collection[str]) -> Obstacle | None:
+    """Return the worst breach that concerns an experiment, or else a target or objective whose state is unknown.
 
-    A node that has been declared failed is no obstacle, since it gets no fault. An objective is one wherever it
-    happens to be analyzed.
+    A node that has been declared failed is no obstacle, since it gets no fault.
+
+    Args:
+        targets: The nodes that the experiment targets.
+        objectives: The objectives that its steady state names. It does not matter which node analyzes an objective.
     """
     for warning in answers.warnings:
-        if warning.status is InsightStatus.BREACHED and (warning.node in targets or warning.objective is not None):
+        is_relevant = warning.node in targets if warning.objective is None else warning.objective in objectives
+        if is_relevant and warning.status is InsightStatus.BREACHED:
             return warning
     unknown = (node for node in answers.unchecked_nodes if node.cause is not UncheckedCause.FAILED)
     unknown_target = next((node for node in unknown if node.node in targets), None)
-    return unknown_target or next(iter(answers.unchecked_objectives), None)
+    unknown_objectives = (summary for summary in answers.unchecked_objectives if summary.name in objectives)
+    return unknown_target or next(unknown_objectives, None)
 
 
 def should_wait(obstacle: Obstacle, schedule: Schedule, state: ExecutionState, now_ms: int) -> bool:

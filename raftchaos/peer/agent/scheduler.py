@@ -126,7 +126,8 @@ class Scheduler:
             skip_reason = error.message
         if orchestration is not None and not schedule.run_despite_warnings:
             answers = await self._ask_for_warnings()
-            obstacle = find_obstacle(answers, select_nodes(self._peer.state.nodes, orchestration).names)
+            objectives = {probe.objective for probe in orchestration.steady_state if probe.objective is not None}
+            obstacle = find_obstacle(answers, select_nodes(self._peer.state.nodes, orchestration).names, objectives)
             if obstacle is not None:
                 if should_wait(obstacle, schedule, self._peer.state, self._now_ms()):
                     return

@@ -76,7 +76,8 @@ async def test_a_breach_counts_wherever_it_is_analyzed(served: ServedPeers, tmp_
     status = await served.client.status()
     assert status.unsafe_reasons == ("objectives at risk: disks",)
     survey = Survey([own_warnings(peer, int(1000 * time.time()))])
-    assert find_obstacle(survey, ["node-3"]) == survey.warnings[0]
+    assert find_obstacle(survey, ["node-3"], ["disks"]) == survey.warnings[0]
+    assert find_obstacle(survey, ["node-2"], []) is None
     health = compute_health("node-2", {"saturation": 0.1, **objective_measurements(peer.analyst.objectives.values())})
     assert (health.score, health.covers_service) == (80, False)
 

@@ -151,7 +151,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         observations.NoWriteConfirmed("orders", "n1", STATUS_503),
         f"no write of 'orders' has been confirmed on n1: {FAILURE}",
     ),
-    (steady_state.NodeAbsent("n2", "peerRestarted", 13_000), "the peer on n2 was restarted 13 s after the fault began"),
+    (
+        steady_state.NodeAbsent("n2", "peerRestarted", 13_000),
+        "the peer on n2 was stopped or restarted 13 s after the fault began",
+    ),
     (
         steady_state.MachineOverloaded("n1", 4.5, 30),
         "the cause may be that the machine of n1 was overloaded (programs took about 4.5 times as long as usual, and "

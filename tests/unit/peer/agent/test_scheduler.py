@@ -237,7 +237,9 @@ def breach_at(node: str, status: InsightStatus = InsightStatus.BREACHED, age_sec
 async def _target_only_b(leader: LeasePeer, *, run_despite_warnings: bool = False) -> None:
     schedule = leader.state().schedules["test"]
     targets = replace(schedule.orchestration.targets, names=("b",))
-    changed = replace(schedule.orchestration, targets=targets)
+    await leader.this.write(SaveObjectives([objective("disks", below=0.5)]))
+    probe = ResolvedProbe("disks", "prometheus", {}, {}, objective="disks")
+    changed = replace(schedule.orchestration, targets=targets, steady_state=(probe,))
     await leader.this.write(
         SaveSchedule(replace(schedule, orchestration=changed, run_despite_warnings=run_despite_warnings))
     )
@@ -253,10 +255,13 @@ async def _target_only_b(leader: LeasePeer, *, run_despite_warnings: bool = Fals
         (breach_at("b", age_seconds=100), False, "b has a warning from 100 s ago", 90),
         (UncheckedNode("b", UncheckedCause.ANALYST_DOWN), False, "the warnings of b are unknown", 90),
         (ObjectiveSummary(name="disks", node="c"), False, "the state of the objective disks is unknown", 90),
+        (ObjectiveSummary(name="certificates", node="b"), False, "", 0),
+        (replace(breach_at("c"), objective="disks"), False, "c has a warning", 0),
+        (replace(breach_at("b"), objective="certificates"), False, "", 0),
         (UncheckedNode("c", UncheckedCause.UNREACHABLE), False, "", 0),
     ],
 )
-def test_a_breach_at_a_target_skips_the_run_unless_the_document_allows_it(
+def test_a_breach_that_concerns_the_experiment_skips_the_run_unless_the_document_allows_it(
     obstacle: InsightWarning | UncheckedNode | ObjectiveSummary, is_allowed: bool, reason: str, delay_seconds: int
 ) -> None:
     answers = FakeAnswers()
