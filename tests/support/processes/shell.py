@@ -21,19 +21,22 @@ class Result(NamedTuple):
 class Shell:
     """A bash session that keeps its variables and background jobs between commands."""
 
-    def __init__(self, process: subprocess.Popen[bytes], folder: Path) -> None:
+    def __init__(
+        self, process: subprocess.Popen[bytes], folder: Path, timeout: float = COMMAND_TIMEOUT_SECONDS
+    ) -> None:
         self.folder = folder
+        self._timeout = timeout
         self._process = process
         self._command_count = 0
 
-    def attempt(self, command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> Result:
+    def attempt(self, command: str, timeout: float | None = None) -> Result:
         """Type a command, and wait for its result."""
         self._command_count += 1
         output = self.folder / f".output-{self._command_count}"
         exit_code = self.folder / f".exit-code-{self._command_count}"
         assert self._process.stdin is not None
         self._process.stdin.write(f"{{ {command}\n}} < /dev/null &> {output}; echo $? > {exit_code}\n".encode())
-        wait_until(lambda: exit_code.exists() and exit_code.read_text(), timeout, f"{command} ends")
+        wait_until(lambda: exit_code.exists() and exit_code.read_text(), timeout or self._timeout, f"{command} ends")
         print(f"$ {command}\n{output.read_text()}")
         return Result(int(exit_code.read_text()), output.read_text())
 
@@ -51,7 +54,7 @@ class Shell:
             result = self.attempt(command)
             return result.exit_code == 0 and re.search(pattern, result.output) is not None
 
-        wait_until(matches, COMMAND_TIMEOUT_SECONDS, f"{command} prints {pattern}", 10)
+        wait_until(matches, self._timeout, f"{command} prints {pattern}", 10)
 
     def save_files(self, page: str) -> None:
         """Write the files that a page tells its reader to save."""

@@ -1,8 +1,8 @@
 """The tests that run in the Debian virtual machine.
 
 They need features that a minimal host may lack: netem, the io controller of cgroup v2, or systemd as PID 1. They are
-skipped on such a host, but each must pass on Debian's kernel. That is also the oldest kernel that raftchaos supports,
-so the list has the tests of what depends most on the kernel's version.
+skipped on such a host, but each must pass on Debian 12's kernel. The list also has the tests of what depends most on
+the kernel's version.
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from tests.support.processes.virtual_machine import PROJECT_ROOT
+from tests.system.debian.emulator import VIRTIOFSD
 
-VIRTIOFSD: Final = "/usr/lib/qemu/virtiofsd"
 SYSTEMD: Final = "/lib/systemd/systemd"
 _PACKAGES: Final = {
     "qemu-system-x86_64": "qemu-system-x86",

@@ -1,26 +1,18 @@
-"""A virtual machine with Debian's kernel, systemd as PID 1, and the host's files.
-
-The machine is emulated, so it runs wherever qemu does. Its clock counts executed instructions: a busy host delays it,
-but it never appears slow from the inside. It sees one processor of about 200 to 1000 million instructions per second.
-While it is idle, its clock follows the host's.
-"""
+"""An emulated machine with Debian's kernel, systemd as PID 1, and the host's files."""
 
 from __future__ import annotations
 
+import contextlib
 import shlex
-import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import Final, Self
 
-from tests.support.processes.virtual_machine import DIE_WITH_PARENT, PROJECT_ROOT, Guest
-from tests.system.debian.kernel import SYSTEMD, VIRTIOFSD, Kernel
+from tests.support.processes.virtual_machine import PROJECT_ROOT, Guest
+from tests.system.debian.emulator import qemu_command, sharing
+from tests.system.debian.kernel import SYSTEMD, Kernel
 
 _MEGABYTES: Final = 1536
-_VIRTIOFSD_START_TIMEOUT_SECONDS: Final = 20.0
-_VIRTIOFSD_OPTIONS: Final = ("-o", "sandbox=chroot", "-o", "source=/", "-o", "cache=always", "-o", "no_readdirplus")
-"""virtiofsd keeps a descriptor for each file ever looked up. `no_readdirplus` avoids that for files only listed."""
 _INIT: Final = """#!/bin/bash
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 mount -t tmpfs run /run; mkdir -p /run/systemd/system /dev/pts /dev/shm /lib/modules/{version}
@@ -63,7 +55,7 @@ class DebianMachine(Guest):
         super().__init__(folder)
         self.kernel = kernel
         self._guest_command = [sys.executable, "-m", module, *arguments]
-        self._virtiofsd: subprocess.Popen[bytes] | None = None
+        self._cleanup = contextlib.ExitStack()
 
     def __enter__(self) -> Self:
         try:
@@ -84,68 +76,19 @@ class DebianMachine(Guest):
             )
         )
         init.chmod(0o755)
-        socket = self._start_virtiofsd()
-        return [
-            "qemu-system-x86_64",
-            "-nodefaults",
-            "-no-user-config",
-            "-no-reboot",
-            "-display",
-            "none",
-            "-M",
-            "q35",
-            "-accel",
-            "tcg,tb-size=512",
-            "-icount",
-            "shift=0",
-            "-cpu",
-            "max",
-            "-m",
-            str(_MEGABYTES),
-            "-object",
-            f"memory-backend-memfd,id=memory,size={_MEGABYTES}M,share=on",
-            "-numa",
-            "node,memdev=memory",
-            "-chardev",
-            f"socket,id=host,path={socket}",
-            "-device",
-            "vhost-user-fs-pci,chardev=host,tag=host",
-            "-kernel",
-            str(self.kernel.image),
-            "-initrd",
-            str(self.kernel.initrd),
-            "-append",
-            f"console=ttyS0 quiet panic=-1 mitigations=off checks={init}",
-            "-serial",
-            f"file:{self.folder / 'console'}",
-            "-serial",
-            "stdio",
-        ]
+        self._cleanup.enter_context(sharing(self.folder, Path("/"), cache="always"))
+        return qemu_command(
+            self.folder,
+            kernel=self.kernel.image,
+            initrd=self.kernel.initrd,
+            parameters=f"checks={init}",
+            megabytes=_MEGABYTES,
+        )
 
     def cut(self) -> None:
         super().cut()
-        if self._virtiofsd is not None:
-            self._virtiofsd.kill()
-            self._virtiofsd.wait(10)
-            self._virtiofsd = None
+        self._cleanup.close()
 
     def __str__(self) -> str:
         console = self.folder / "console"
         return super().__str__() + (console.read_text(errors="replace")[-3000:] if console.exists() else "")
-
-    def _start_virtiofsd(self) -> Path:
-        """Start the daemon that shares the host's files with the guest, and return its socket."""
-        socket = self.folder / "host.sock"
-        with (self.folder / "sharer.log").open("wb") as log:
-            self._virtiofsd = subprocess.Popen(
-                [*DIE_WITH_PARENT, VIRTIOFSD, f"--socket-path={socket}", *_VIRTIOFSD_OPTIONS],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
-        deadline = time.monotonic() + _VIRTIOFSD_START_TIMEOUT_SECONDS
-        while not socket.exists():
-            if self._virtiofsd.poll() is not None or time.monotonic() > deadline:
-                raise AssertionError(f"no files are shared: {(self.folder / 'sharer.log').read_text()}")
-            time.sleep(0.02)
-        return socket
