@@ -60,7 +60,7 @@ def export_command(
 
     \b
     Example:
-      raftchaos dashboards export /etc/raftchaos/monitoring --group prometheus
+      raftchaos dashboards export /etc/prometheus/raftchaos --group prometheus
     """
     from raftchaos.cli.views.kept_files import print_kept_files
     from raftchaos.monitoring.dashboards.export import DEFAULT_RUNBOOKS_URL, export, exported_files

@@ -29,7 +29,8 @@ INSTALL, FOUND, _, PROMETHEUS, GRAFANA, _, _, _, UNINSTALL, UNINSTALL_BY_HAND, _
 USER_DATA: Final = fenced_block(page_section(PAGE, "Join at the first boot"), "yaml")
 ADDRESSES: Final = addresses_of("abcde")
 AS_NOBODY: Final = "setpriv --reuid=65534 --regid=65534 --clear-groups"
-TOKEN_FILE: Final = "/etc/raftchaos/monitoring/prometheus/raftchaos-token"
+TOKEN_FILE: Final = "/etc/prometheus/raftchaos/prometheus/raftchaos-token"
+EXPORTED_CONFIG, OWN_CONFIG = re.findall(r"`(/etc/prometheus/\S+\.yml)`", PAGE)
 PROMETHEUS_SETTINGS: Final = "User=prometheus\nEnvironmentFile=/etc/default/prometheus"
 
 
@@ -47,6 +48,18 @@ def boot_with_user_data(host: SystemdHost, token_output: str) -> None:
     for file in user_data["write_files"]:
         host.write(file["path"], file["content"], int(file["permissions"], 8))
     host.run(*user_data["runcmd"])
+
+
+def add_job_to_prometheus(host: SystemdHost) -> None:
+    """Follow the fourth step, with its edit of the configuration that Debian's package has installed."""
+    export, check_config, restart, _query = PROMETHEUS
+    host.run(export)
+    exported = yaml.safe_load(host.run(f"cat {EXPORTED_CONFIG}"))
+    config = yaml.safe_load(host.run(f"cat {OWN_CONFIG}"))
+    for key in ("rule_files", "scrape_configs"):
+        config[key] = [*(config[key] or []), *exported[key]]
+    host.write(OWN_CONFIG, yaml.safe_dump(config), 0o644)
+    host.run(check_config, restart)
 
 
 def wait_for_targets(host: SystemdHost, **expected: int) -> None:
@@ -86,7 +99,7 @@ def test_prometheus_follows_a_cluster_whose_hosts_are_all_replaced(tmp_path: Pat
 
         publish_dns_name(a, "abc")
         a.start_unit("prometheus", "/usr/bin/prometheus $ARGS", PROMETHEUS_SETTINGS)
-        a.run(*PROMETHEUS[:-1])
+        add_job_to_prometheus(a)
         wait_for_targets(a, a=1, b=1, c=1)
         assert "RaftchaosNoLeader" in a.run("curl -s http://127.0.0.1:9090/api/v1/rules")
         assert "Permission denied" in a.run(f"{AS_NOBODY} cat {TOKEN_FILE}", exit_code=1)
