@@ -7,16 +7,16 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final
 
 import numpy as np
 
 from raftchaos.analytics.forecasts.aggregated import AggregatedModel
-from raftchaos.analytics.forecasts.blocks import DAY, blocks, row_medians, steps_in
+from raftchaos.analytics.forecasts.blocks import DAY, steps_in
 from raftchaos.analytics.forecasts.cleanups import Cleanup
 from raftchaos.analytics.forecasts.decomposition import DecomposedSeries, decompose, with_cleanups
 from raftchaos.analytics.forecasts.model import ForecastModel, fit_model
-from raftchaos.analytics.forecasts.path import ForecastPath
+from raftchaos.analytics.forecasts.path import ForecastPath, Seasons
 from raftchaos.analytics.forecasts.preparation import PreparedSeries, trim_gaps
 from raftchaos.analytics.series import Floats, Series
 
@@ -26,31 +26,6 @@ MIN_LONG_HISTORY: Final = 3 * DAY
 _HORIZON_PER_HISTORY: Final = 2.2  # two weeks, which Prometheus keeps by default, give the longest forecast
 _MAX_CALIBRATED_STEPS: Final = 360  # bounds the cost of a backtest
 _BUCKETS: Final = 300  # each ends about 3 % further ahead than the one before, which bounds the error of a time
-
-
-class Seasons(NamedTuple):
-    """One cycle of each season of a series, in steps of `step` seconds from the time `start`."""
-
-    cycles: tuple[Floats, ...]
-    start: float
-    step: float
-
-    @classmethod
-    def of(cls, decomposed: DecomposedSeries) -> Seasons:
-        """Return the median cycles of a decomposition."""
-        seasonal = decomposed.components.seasonal
-        cycles = tuple(row_medians(blocks(season, period).T) for period, season in seasonal.items())
-        return cls(cycles, decomposed.prepared.series.end, decomposed.prepared.series.step)
-
-    @property
-    def longest_seconds(self) -> float:
-        """The length of the longest season, or 0 if there is none."""
-        return self.step * max(map(len, self.cycles), default=0)
-
-    def at(self, times: Floats) -> Floats:
-        """Return the sum of the seasons at past or future `times`."""
-        positions = np.round((times - self.start) / self.step).astype(int)
-        return sum((cycle[positions % len(cycle)] for cycle in self.cycles), np.zeros(len(times)))
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -88,11 +63,12 @@ def fit_long_range(series: Series) -> LongRangeFit:
     low95, high95 = prediction.interval(0.95)
     extremes = _peaks_and_troughs(prediction.median)
     quantiles = np.array([low95, low80, prediction.median, high80, high95])
+    seasons = Seasons.of(decomposed)
     forecast = LongRangeForecast(
-        path=ForecastPath(prediction.times[extremes], quantiles[:, extremes]),
+        path=ForecastPath(prediction.times[extremes], quantiles[:, extremes], seasons),
         drift_per_second=model.drift_per_second,
         cleanups=model.cleanups,
-        seasons=Seasons.of(decomposed),
+        seasons=seasons,
     )
     return LongRangeFit(forecast=forecast, model=model, decomposed=decomposed)
 

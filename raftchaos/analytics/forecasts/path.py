@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
 
 import numpy as np
 
+from raftchaos.analytics.forecasts.blocks import blocks, row_medians
+from raftchaos.analytics.forecasts.decomposition import DecomposedSeries
 from raftchaos.analytics.results.views import Crossing, ForecastPoint, Limit, Prediction
 from raftchaos.analytics.series import Floats
 
@@ -16,14 +18,43 @@ LOW_95, LOW_80, MEDIAN, HIGH_80, HIGH_95 = range(5)
 _FADE_SECONDS: Final = 3 * 3600  # Without a refit, a departure from a model is assumed to last about this long.
 
 
+class Seasons(NamedTuple):
+    """One cycle of each season of a series, in steps of `step` seconds from the time `start`."""
+
+    cycles: tuple[Floats, ...]
+    start: float
+    step: float
+
+    @classmethod
+    def of(cls, decomposed: DecomposedSeries) -> Seasons:
+        """Return the median cycles of a decomposition."""
+        seasonal = decomposed.components.seasonal
+        cycles = tuple(row_medians(blocks(season, period).T) for period, season in seasonal.items())
+        return cls(cycles, decomposed.prepared.series.end, decomposed.prepared.series.step)
+
+    @property
+    def longest_seconds(self) -> float:
+        """The length of the longest season, or 0 if there is none."""
+        return self.step * max(map(len, self.cycles), default=0)
+
+    def at(self, times: Floats) -> Floats:
+        """Return the sum of the seasons at past or future `times`."""
+        positions = np.round((times - self.start) / self.step).astype(int)
+        return sum((cycle[positions % len(cycle)] for cycle in self.cycles), np.zeros(len(times)))
+
+
 @dataclass(frozen=True, eq=False)
 class ForecastPath:
-    """The median and the 80 % and 95 % ranges of a series at future times, which straight lines join."""
+    """The median and the 80 % and 95 % ranges of a series at future times."""
 
     times: Floats
     """Ascending seconds since the epoch; shape (n,), where n is at least 1."""
     quantiles: Floats
     """The values from `LOW_95` to `HIGH_95`; shape (5, n)."""
+    seasons: Seasons | None = None
+    """The seasons that the path follows between its times. Without them, straight lines join its values."""
+    bounds: tuple[float, float] = (-np.inf, np.inf)
+    """The lowest and the highest value that the path can have."""
 
     @classmethod
     def of(cls, points: Sequence[ForecastPoint]) -> ForecastPath:
@@ -43,7 +74,11 @@ class ForecastPath:
 
     def sampled(self, times: Floats) -> ForecastPath:
         """Return the path at other times. Before its start and after its end, it keeps the nearest values."""
-        return ForecastPath(times, np.array([np.interp(times, self.times, row) for row in self.quantiles]))
+        quantiles = np.array([np.interp(times, self.times, row) for row in self.quantiles])
+        if self.seasons is not None:
+            inner_times = np.clip(times, self.times[0], self.end)
+            quantiles += self.seasons.at(inner_times) - np.interp(times, self.times, self.seasons.at(self.times))
+        return replace(self, times=times, quantiles=np.clip(quantiles, *self.bounds))
 
     def at(self, time: float) -> Prediction:
         """Return the median and the 95 % range at one time."""
@@ -60,11 +95,11 @@ class ForecastPath:
 
     def shifted(self, change: Floats | float) -> ForecastPath:
         """Return the path with one change, or one for each time, added to all of its values."""
-        return ForecastPath(self.times, self.quantiles + change)
+        return replace(self, quantiles=self.quantiles + change)
 
     def clipped(self, bounds: tuple[float, float]) -> ForecastPath:
         """Return the path within the lowest and the highest value that its series can have."""
-        return ForecastPath(self.times, np.clip(self.quantiles, *bounds))
+        return replace(self, quantiles=np.clip(self.quantiles, *bounds), bounds=bounds)
 
     def between(self, start: float, end: float) -> ForecastPath:
         """Return the part from `start` to `end`."""
@@ -77,7 +112,8 @@ class ForecastPath:
         later = ForecastPath(longer.times[is_later], longer.quantiles[:, is_later])
         distance = self.median[-1] - longer.at(self.end).value
         later = later.shifted(distance * np.exp((self.end - later.times) / _FADE_SECONDS))
-        return ForecastPath(np.append(self.times, later.times), np.hstack([self.quantiles, later.quantiles]))
+        times = np.append(self.times, later.times)
+        return replace(longer, times=times, quantiles=np.hstack([self.quantiles, later.quantiles]))
 
     def crossing(self, limit: Limit) -> Crossing | None:
         """Return when the median and each bound of the 80 % range first reach a limit, or None if none does."""

@@ -9,13 +9,14 @@ import numpy as np
 
 from raftchaos.analytics.forecasts.blocks import DAY
 from raftchaos.analytics.forecasts.depletion import MIN_RISE, NoEstimate, TimeLeft, estimate_time_left
-from raftchaos.analytics.forecasts.long_range import MAX_SECONDS_AHEAD, Seasons
-from raftchaos.analytics.forecasts.path import MEDIAN, ForecastPath
+from raftchaos.analytics.forecasts.long_range import MAX_SECONDS_AHEAD
+from raftchaos.analytics.forecasts.path import MEDIAN, ForecastPath, Seasons
 from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
 from raftchaos.analytics.results.views import Crossing, Limit
-from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
+from raftchaos.analytics.series import Floats
 
 _HISTORY_SECONDS: Final = 15 * DAY  # The estimate was calibrated with this much, which is what a peer keeps.
+_MODEL_SECONDS: Final = 3 * DAY  # By then, a model has no more weight in the path of a resource that runs out.
 _Z_SCORES: Final = np.array([NormalDist().inv_cdf(share) for share in (0.025, 0.1, 0.5, 0.9, 0.975)])
 
 
@@ -45,32 +46,35 @@ class Depletion(NamedTuple):
         room = self._room - float(self._depths(seasons, self.readings.times[-1:])[0])
         return self.limit.direction * room / self.time_left.expected
 
-    def path(self, seasons: Seasons, times: Floats) -> ForecastPath:
-        """Return the path from the last reading until the crossing's range has ended, or `times` have.
+    def path(self, seasons: Seasons, by_model: ForecastPath) -> ForecastPath:
+        """Return the path from the last reading until the crossing's range has ended, or the model's path has.
 
         Each quantile has a straight line through its peaks. The seasons hang below that line, and fade in its last
-        cycle. They are drawn at `times`.
+        cycle. A model predicts the next day better than such a line, so each quantile begins as in `by_model`.
         """
         start = float(self.readings.times[-1])
+        level = _level_of_exhaustion(self.limit)
         earliest, expected, latest = self.time_left
         # The logarithm of the time is taken to be normal on each side, which gives the 95 % range.
         spreads = np.array([latest, latest, expected, earliest, earliest]) / expected
         durations = (expected * spreads ** np.abs(_Z_SCORES / _Z_SCORES[MEDIAN + 1]))[:, np.newaxis]
         knots = start + np.array([0.0, durations.min(), *self.time_left])
-        times = np.union1d(times[times > start], knots)
+        times = np.union1d(by_model.times[by_model.times > start], knots)
 
         depths = self._depths(seasons, times)
         room_of_peaks = self._room - depths[0]
-        noise = MAD_TO_SIGMA * np.median(np.abs(np.diff(self.readings.values[np.isfinite(self.readings.values)])))
-        noise_margins = np.minimum(noise * _Z_SCORES, room_of_peaks / 2)[:, np.newaxis]
         seconds_left = durations - (times - start)
         fading_seconds = np.minimum(durations, seasons.longest_seconds or np.inf)
         rooms = room_of_peaks * seconds_left / durations
         rooms += depths * np.clip(seconds_left / fading_seconds, 0, 1)
-        rooms -= noise_margins * np.clip(seconds_left / durations, 0, 1)
+        model_rooms = self.limit.direction * (level - by_model.sampled(times).quantiles[:: self.limit.direction])
+        model_seconds = np.minimum(durations, min(_MODEL_SECONDS, max(1.0, by_model.end - start)))
+        model_weights = np.maximum(0, 1 - ((times - start) / model_seconds) ** 2)
+        # The model must not bring a quantile to the limit before its time.
+        rooms += model_weights * (np.maximum(model_rooms, rooms / 2) - rooms)
         rooms[MEDIAN:] = np.minimum.accumulate(rooms[MEDIAN:])
         rooms[MEDIAN::-1] = np.maximum.accumulate(rooms[MEDIAN::-1])
-        values = _level_of_exhaustion(self.limit) - self.limit.direction * rooms
+        values = level - self.limit.direction * rooms
         return ForecastPath(times, values[:: self.limit.direction])
 
     @property

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts import wording
 from raftchaos.analytics.forecasts.decomposition import DecomposedSeries
-from raftchaos.analytics.forecasts.long_range import Seasons, decomposition_of
+from raftchaos.analytics.forecasts.long_range import decomposition_of
 from raftchaos.analytics.forecasts.model import ForecastModel, naive_forecast
+from raftchaos.analytics.forecasts.path import ForecastPath, Seasons
 from raftchaos.analytics.forecasts.prediction import Prediction
 from raftchaos.analytics.forecasts.preparation import PreparedSeries
 from raftchaos.analytics.forecasts.resource_path import Depletion, Readings, find_depletion
@@ -84,8 +85,8 @@ def with_depletion(
     if not depletions:
         return forecast
     first = min(depletions, key=lambda depletion: depletion.time_left.expected)
-    times = np.array([point.at for point in forecast.points])
-    path = first.path(Seasons.of(decomposition_of(model, series)), times).sampled(times).clipped(bounds)
+    by_model = ForecastPath.of(forecast.points)
+    path = first.path(Seasons.of(decomposition_of(model, series)), by_model).sampled(by_model.times).clipped(bounds)
     return replace(
         forecast,
         model=wording.method_name(ForecastMethod.PEAKS, forecast.model),

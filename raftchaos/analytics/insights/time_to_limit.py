@@ -67,13 +67,15 @@ def with_time_to_limit(
 
 
 def _corrected_path(model: MetricModel, insight: Insight, recent: Series, *, has_warning: bool) -> ForecastPath:
-    """Return the model's path from now on. If the metric is on the safe side of it, it is shifted by that distance."""
+    """Return the model's path from now on. If the metric has left it for the safe side, it is shifted that far."""
     path = model.long_range.path
+    path = path.between(insight.made_at, max(insight.made_at, path.end))
+    if not has_left_interval(model.forecast, recent):
+        return path
     predicted = path.at(insight.made_at)
     levels = [insight.current]
     if has_warning:
         levels += recent.between(recent.times[-1] - _MAX_DIP_SECONDS, recent.end).readings.tolist()
-    path = path.between(insight.made_at, max(insight.made_at, path.end))
     for limit in model.baseline.limits:
         best_predicted = min(predicted.low, predicted.high, key=limit.excess)
         path = path.shifted(min(max(levels, key=limit.excess), best_predicted, key=limit.excess) - best_predicted)
@@ -163,7 +165,7 @@ def _with_depletion(
         crossing=crossing,
         trend_per_hour=HOUR * depletion.per_second(seasons),
     )
-    return Assessed.along(insight, depletion.path(seasons, result.path.times).clipped(model.descriptor.bounds))
+    return Assessed.along(insight, depletion.path(seasons, result.path).clipped(model.descriptor.bounds))
 
 
 def _short_of_limit(path: ForecastPath, insight: Insight, limit: Limit, readings: Readings) -> ForecastPath:
