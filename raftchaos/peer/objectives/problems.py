@@ -21,7 +21,8 @@ NO_SERIES: Final = QueryProblem(
 NO_NUMBERS: Final = QueryProblem(
     QueryProblemKind.NO_SERIES,
     "the query returned only NaN, expected numbers",
-    "a ratio or a quantile has no value without traffic, so check the traffic or use a longer range",
+    "a ratio or a quantile has no value without traffic, so check the traffic or use a longer range; "
+    "a discovered resource has none while its target fails",
 )
 INFINITE_VALUE: Final = QueryProblem(
     QueryProblemKind.NO_SERIES,
