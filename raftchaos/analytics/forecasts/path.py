@@ -118,12 +118,12 @@ class ForecastPath:
     def crossing(self, limit: Limit) -> Crossing | None:
         """Return when the median and each bound of the 80 % range first reach a limit, or None if none does."""
         nearer, farther = (HIGH_80, LOW_80) if limit.side == "upper" else (LOW_80, HIGH_80)
-        earliest = self._first_time_at(limit, nearer)
-        if earliest is None:
-            return None
-        return Crossing(
-            earliest=earliest, expected=self._first_time_at(limit, MEDIAN), latest=self._first_time_at(limit, farther)
-        )
+        path = self
+        if self.seasons is not None and self.seasons.cycles:
+            steps = np.arange(self.seasons.start, self.end, self.seasons.step)
+            path = self.sampled(np.union1d(self.times, steps[steps > self.times[0]]))
+        earliest, expected, latest = (path._first_time_at(limit, row) for row in (nearer, MEDIAN, farther))
+        return None if earliest is None else Crossing(earliest=earliest, expected=expected, latest=latest)
 
     def _first_time_at(self, limit: Limit, row: int) -> float | None:
         excess = limit.direction * (self.quantiles[row] - limit.value)
