@@ -8,11 +8,11 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.cli.csv_input.cells import CellError, Column, DecimalMark
-from raftchaos.cli.csv_input.units import common_scale
+from raftchaos.cli.csv_input.units import common_scale, expand_count
 
 _MISSING: Final = re.compile(
     r"|[-\N{EN DASH}\N{EM DASH}?]+|[-+]?(?:nan|inf|infinity|∞)|n\.?/?a\.?|null|nil|none|undefined|no ?data|\\N"
-    r"|#[^\W\d][\w/ ]{1,12}[!?]?|Err:\d+",  # The errors of formulas, such as #N/A and #DIV/0!
+    r"|#[^\W\d][\w/ ]{1,12}[!?]?|(?:Err|Fehler)\s?:\d+",  # The errors of formulas, such as #N/A and #DIV/0!
     re.IGNORECASE,
 )
 _GROUPING: Final = " '\N{RIGHT SINGLE QUOTATION MARK}\N{NO-BREAK SPACE}\N{NARROW NO-BREAK SPACE}\N{THIN SPACE}"
@@ -70,14 +70,17 @@ def proven_mark(columns: Sequence[Column]) -> DecimalMark | None:
     return None
 
 
-def parse_numbers(column: Column, mark: DecimalMark | None, separator: str) -> Numbers:
+def parse_numbers(
+    column: Column, mark: DecimalMark | None, separator: str, *, has_dots_in_dates: bool = False
+) -> Numbers:
     """Convert a column. Raises `CellError`.
 
     Args:
         mark: The decimal mark, or None if no number in the file proves one.
         separator: The separator of the file's columns.
+        has_dots_in_dates: Whether the file has dates such as 31.01.2026, beside which a dot often groups thousands.
     """
-    mark = mark or _unproven_mark(column, separator)
+    mark = mark or _unproven_mark(column, separator, has_dots_in_dates=has_dots_in_dates)
     values = []
     units = []
     first_rows: dict[str, int] = {}
@@ -86,10 +89,12 @@ def parse_numbers(column: Column, mark: DecimalMark | None, separator: str) -> N
         if match is not None and _DIGITS[mark].fullmatch(match["digits"]):
             value = float(match["digits"].translate(_TO_PLAIN_DIGITS[mark]) + (match["exponent"] or ""))
             is_negative = match["sign"] not in ("", "+") or match["late_sign"] or match["final_sign"]
-            values.append(-value if is_negative else value)
-            units.append((match["unit"] or "").removesuffix(")") if match["sign"] == "(" else match["unit"] or "")
+            unit = match["unit"] or ""
+            factor, unit = expand_count(unit.removesuffix(")") if match["sign"] == "(" else unit)
+            values.append(factor * (-value if is_negative else value))
+            units.append(unit)
             if value:  # Zero is the same in every unit.
-                first_rows.setdefault(units[-1], row)
+                first_rows.setdefault(unit, row)
         elif is_missing(cell):
             values.append(math.nan)
             units.append("")
@@ -108,15 +113,16 @@ def parse_numbers(column: Column, mark: DecimalMark | None, separator: str) -> N
     return Numbers([value * factors.get(unit, 1.0) for value, unit in zip(values, units, strict=True)], common_unit)
 
 
-def _unproven_mark(column: Column, separator: str) -> DecimalMark:
+def _unproven_mark(column: Column, separator: str, *, has_dots_in_dates: bool) -> DecimalMark:
     """Return the mark for a column in which every dot or comma is followed by three digits, and might group them."""
     usual_mark = _USUAL_MARKS.get(separator, ".")
     # Numbers of two sizes, such as 999 and 1,001, are a sign of grouping, whichever mark is usual.
     has_integers = separator != "," and any(cell.isdigit() and int(cell[:9]) for cell in column.cells if cell.isascii())
+    is_doubtful = has_integers or (has_dots_in_dates and usual_mark == ".")
     for line, cell in zip(column.lines, column.cells, strict=True):
         match = _match_quantity(cell)
         for mark in _DIGITS:
-            if match is not None and mark in match["digits"] and (mark != usual_mark or has_integers):
+            if match is not None and mark in match["digits"] and (mark != usual_mark or is_doubtful):
                 expected = f"a number in which {mark!r} is clearly the decimal mark or the separator of thousands"
                 raise CellError(line, cell, expected, "say which is the decimal mark: --decimal . or --decimal ,")
     return usual_mark

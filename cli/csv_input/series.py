@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from raftchaos.cli.csv_input.cells import CellError, Column, Notation
 from raftchaos.cli.csv_input.numbers import is_missing, is_number, parse_numbers, proven_mark
 from raftchaos.cli.csv_input.table import Table, Tables, read_tables
-from raftchaos.cli.csv_input.times import has_time_of_day, is_date, is_time_of_day, parse_times
+from raftchaos.cli.csv_input.times import has_time_of_day, is_date, is_date_with_dots, is_time_of_day, parse_times
 from raftchaos.cli.files import open_input
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.common.errors import UsageError
@@ -135,12 +135,13 @@ class _SeriesReader:
             rows_by_label[labels[row] if labels else ""].append(row)
         own_columns = [column for column in columns if id(column) in value_ids]
         file_mark = self._notation.decimal_mark or proven_mark(value_columns)
+        has_dots_in_dates = is_date_with_dots(time_column.cells[0])
         for column, name in zip(own_columns, _distinct_names(own_columns), strict=True):
             mark = self._notation.decimal_mark or proven_mark([column]) or file_mark
             for label, rows in rows_by_label.items():
                 series = self._series_named(f"{name} ({label})" if label else name, column.lines[rows[0]])
                 part = Column(name, [column.cells[row] for row in rows], [column.lines[row] for row in rows])
-                numbers = parse_numbers(part, mark, self._tables.separator)
+                numbers = parse_numbers(part, mark, self._tables.separator, has_dots_in_dates=has_dots_in_dates)
                 self._note_unit(series, numbers.unit, part)
                 series.readings += (
                     Reading(times[row], value, column.lines[row], time_column.cells[row], column.cells[row])

@@ -58,10 +58,10 @@ class Tables(NamedTuple):
 
 
 def read_tables(data: bytes) -> Tables:
-    """Split a file in UTF-8 or UTF-16. Raises `CellError`."""
+    """Split a file in UTF-8, UTF-16 or Windows-1252. Raises `CellError`."""
     if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")):
         raise CellError(1, "a workbook or an archive", "text", "save or unpack it as CSV")
-    text = data.decode(json.detect_encoding(data), errors="replace")
+    text = _decode(data)
     declared = _SEPARATOR_LINE.match(text)
     separator = declared[1] if declared else _find_separator(text)
     if text.count(separator) + max(text.count("\n"), text.count("\r")) > MAX_CELLS:
@@ -85,6 +85,15 @@ def read_tables(data: bytes) -> Tables:
     while len(footer) < _MAX_FOOTER_ROWS and len(body) > 1 and not _may_have_time(body[-1], time_index):
         footer.insert(0, body.pop())
     return Tables(_split_at_headers(names, body, time_index, separator), time_index, separator, footer)
+
+
+def _decode(data: bytes) -> str:
+    """Return the text of a file. Excel's plain "CSV" is in Windows-1252, also its spaces in numbers and its units."""
+    encoding = json.detect_encoding(data)
+    try:
+        return data.decode(encoding)
+    except UnicodeDecodeError:
+        return data.decode("cp1252" if encoding == "utf-8" else encoding, errors="replace")
 
 
 def _rows(text: str, separator: str) -> Iterator[Row]:

@@ -57,6 +57,12 @@ def is_date(cell: str) -> bool:
     return len(cell) <= _MAX_TIME_CHARS and _LIKE_DATE.fullmatch(cell) is not None
 
 
+def is_date_with_dots(cell: str) -> bool:
+    """Return whether a cell begins with a date such as 31.01.2026."""
+    date = _NUMERIC_DATE.match(cell)
+    return date is not None and date["separator"] == "." and is_date(cell)
+
+
 def is_time_of_day(cell: str) -> bool:
     """Return whether a cell is a time of day without a date."""
     clock = _CLOCK.match(cell)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 from typing import Final
 
@@ -22,6 +23,14 @@ _SECONDS_PER_UNIT: Final = {
     **dict.fromkeys(("week", "weeks"), 604_800.0),
     **dict.fromkeys(("year", "years"), 31_536_000.0),
 }
+_COUNTS: Final = {"K": 1e3, "M": 1e6, "B": 1e9, "T": 1e12}
+_ABBREVIATED_RATE: Final = re.compile(r"(?P<count>[KMBT]) (?P<rate>\w+/\w+)")
+
+
+def expand_count(unit: str) -> tuple[float, str]:
+    """Split the `K req/s` of `1.2K req/s` into 1,000 and `req/s`. Any other unit has the factor 1."""
+    match = _ABBREVIATED_RATE.fullmatch(unit)
+    return (_COUNTS[match["count"]], match["rate"]) if match else (1.0, unit)
 
 
 def common_scale(units: Collection[str]) -> tuple[str, dict[str, float]] | None:

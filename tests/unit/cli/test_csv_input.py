@@ -118,7 +118,8 @@ def test_any_notation_gives_the_same_readings(read: Reader, seed: int) -> None:
         (["500 µs", "250 ms", "1.5 s"], [0.0005, 0.25, 1.5]),
         (["30 s", "1.5 mins", "2 hours"], [1 / 120, 0.025, 2]),
         (["950", "1.20 K", "3 Mil"], [950, 1_200, 3e6]),
-        (["950 req/s", "1.2K req/s"], [0.95, 1.2]),
+        (["950 req/s", "1.2K req/s"], [950, 1_200]),
+        (["1.2K ops/s", "3M ops/s"], [1_200, 3e6]),
         (["(12.5)", "-$3", "4-", "1,23,456.5"], [-12.5, -3, -4, 123_456.5]),
         (["1.234", "2.345", "7"], [1.234, 2.345, 7]),
     ],
@@ -144,6 +145,22 @@ def test_the_units_of_a_column_get_one_scale(read: Reader, cells: list[str], val
 )
 def test_other_layouts(read: Reader, text: str | bytes) -> None:
     assert read(text) == {"": [(T0, 1), (T0 + 3600, 2)]}
+
+
+@pytest.mark.parametrize(
+    "cell", ["1\N{NO-BREAK SPACE}234,5", "1.234,50 €", "1234,5\N{NO-BREAK SPACE}%", "1234,5 µs", "1234,5 °C"]
+)
+def test_numbers_and_names_in_windows_1252(read: Reader, cell: str) -> None:
+    text = f"Date;Utilisé;Größe\n13/03/2026;{cell};7\n14/03/2026;Fehler:502;Err :502"
+    assert read(text.encode("cp1252")) == {"Utilisé": [(T0, 1234.5)], "Größe": [(T0, 7)]}
+
+
+@pytest.mark.parametrize("separator", ",\t;")
+def test_beside_dates_with_dots_a_dot_may_group_thousands(read: Reader, separator: str) -> None:
+    text = "Datum|Anzahl\n13.03.2026|9.002".replace("|", separator)
+    with pytest.raises(UsageError, match="clearly the decimal mark"):
+        read(text)
+    assert read(text, Notation(decimal_mark=",")) == {"": [(T0, 9002)]}
 
 
 def test_series_below_each_other_are_told_apart_by_label_or_header(read: Reader) -> None:
