@@ -110,10 +110,11 @@ def load_files(
         # Environment variables may hold secrets, so error messages must not reveal their values. Load the files again
         # with a placeholder for each value. A problem that differs between the two loads depends on a real value, and
         # is redacted. That includes its `found` field, which describes the invalid value.
+        placeholders = {name: _placeholder(name, value) for name, value in overrides.environment.items()}
         problems_with_placeholders = Problems(text_scalars=problems.text_scalars)
         _load_and_validate(
             files,
-            VariableOverrides(overrides.settings, {name: f"${name}" for name in overrides.environment}),
+            VariableOverrides(overrides.settings, placeholders),
             application_files,
             problems_with_placeholders,
         )
@@ -129,6 +130,12 @@ def load_files(
                 problems.recorded[index] = replace(problem, found=redacted_value, violation=violation, suggestion=None)
     problems.raise_if_any()
     return documents
+
+
+def _placeholder(name: str, value: str) -> str:
+    """Return a stand-in for a value from the environment. That of a URL is a URL, so that the later checks are run."""
+    scheme = re.match(r"https?://", value)
+    return f"{scheme[0]}localhost" if scheme else f"${name}"
 
 
 def _load_and_validate(

@@ -138,6 +138,18 @@ def test_problems_name_environment_variables_and_hide_their_values() -> None:
     )
 
 
+def test_a_url_from_the_environment_is_not_blamed_for_another_mistake() -> None:
+    text = MINIMAL_DOCUMENT + (
+        "  variables: {shop: {fromEnvironment: SHOP}}\n"
+        "  steadyState: [{name: a, type: http, parameters: {url: '{{ shop }}/a'}, expect: {maxLatencyMs: 3000}}]\n"
+    )
+    (problem,) = problems_of(text, VariableOverrides({}, {"SHOP": "http://s3cr3t.example"}))
+    assert problem["found"] == "3000, but the timeout is 1000 ms"
+    (problem,) = problems_of(text.replace("3000", "900"), VariableOverrides({}, {"SHOP": "http://s3cr3t:port"}))
+    assert problem["found"] == "a value from $SHOP"
+    assert "s3cr3t" not in str(problem)
+
+
 @pytest.mark.parametrize("name", ["a-b", "1a", "steps", "not", "a" * 64])
 def test_an_invalid_variable_name_is_refused(name: str) -> None:
     (problem,) = problems_of(MINIMAL_DOCUMENT + f"  variables: {{{name}: 1}}\n")
