@@ -192,7 +192,8 @@ class _YamlFailure:
 
     def _open_quote(self) -> TextSyntaxError | None:
         if "quoted scalar" in self._context:
-            if "escape" in self._problem and _has_paired_quotes(self._lines[self._context_mark.line]):
+            is_escape = "escape" in self._problem or "hexdecimal" in self._problem  # As libyaml spells it.
+            if is_escape and _has_paired_quotes(self._lines[self._context_mark.line]):
                 return _at(self._mark, "an invalid escape in double quotes", "single quotes, or \\\\ for a backslash")
             return _at(self._context_mark, "a quote that is not closed", "the closing quote")
         if self._has_run_on and self._last_scalar.style in _QUOTES:
@@ -209,6 +210,8 @@ class _YamlFailure:
         if self._has_run_on and "mapping values" in self._problem:
             start = self._last_scalar.start_mark
             first_line = self._lines[start.line]
+            if first_line.lstrip(" ").startswith("\xa0"):
+                return _at(start, "a no-break space", "spaces for indentation")
             if not first_line[: start.column].strip(" -") or _DASH_WITHOUT_SPACE.match(first_line):
                 return _at(start, *_missing_separator(first_line))
             return _at(self._mark, "a field that is indented more than the one before it", _CHECK_INDENTATION)

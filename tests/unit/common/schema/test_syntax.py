@@ -85,6 +85,8 @@ def last_problem(text: str, file: str = "a.yaml") -> Problem:
         ('"Make it slow"', '"Make" it slow', "in quotes"),
         ('"Make it slow"', "@slow", "in quotes"),
         ('"Make it slow"', '"\\d+"', "backslash"),
+        ('"Make it slow"', '"C:\\users"', "backslash"),
+        ("      durationSeconds", "\xa0" * 6 + "durationSeconds", "a no-break space"),
         ("proxy: web,", "proxy: ${web},", "in quotes"),
     ],
 )
