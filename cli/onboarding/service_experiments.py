@@ -23,6 +23,7 @@ from raftchaos.cli.onboarding.system_programs import is_system_program
 from raftchaos.common import limits
 from raftchaos.experiments.results.dependency_matrix import CellPosition, FaultKind
 from raftchaos.experiments.spec.documents import API_VERSION
+from raftchaos.experiments.state.resolved import SERVICE_RECOVERY_TIMEOUT_SECONDS
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceLink, ServiceMap
 from raftchaos.peer.config import sanitize_name
@@ -31,8 +32,6 @@ from raftchaos.probes.spec.application import EVERY_REQUEST
 _HANG_SECONDS: Final = 10
 """The time after which a request without a response counts as hanging."""
 _HANG_PROBE: Final = "no hang"
-_RECOVERY_SECONDS: Final = 90
-"""The time that a service gets to recover. Sound clients wait for up to a minute between their attempts."""
 _DIGEST_LENGTH: Final = 6
 _FILE_NUMBERS: Final = {
     FaultKind.SLOW: 1,
@@ -171,7 +170,7 @@ def _common_fields(plan: ServicePlan, node: str, server_nodes: Sequence[str] = (
         fields["application"] = f"../{APPLICATION_FILE_NAME}"
     if plan.audit_load is not None:
         fields["load"] = [plan.audit_load]
-    fields["recoveryTimeoutSeconds"] = _RECOVERY_SECONDS
+    fields["recoveryTimeoutSeconds"] = SERVICE_RECOVERY_TIMEOUT_SECONDS
     return fields
 
 

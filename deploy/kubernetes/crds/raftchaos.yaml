@@ -226,9 +226,8 @@ spec:
                     message: name and type, or objective
               recoveryTimeoutSeconds:
                 description: Time that the service has to return to its steady state after the last fault, in seconds, above
-                  0, at most a day; default 60.
+                  0, at most a day; if omitted, 60, or 90 with a `service` probe.
                 type: number
-                default: 60.0
                 maximum: 86400.0
                 minimum: 0
                 exclusiveMinimum: true

@@ -26,7 +26,6 @@ from raftchaos.experiments.spec.steady_state import Probe
 from raftchaos.experiments.spec.steps import ScenarioFault, Step
 from raftchaos.experiments.spec.targets import TargetNodes, TargetPods, TargetService, validate_pod_targets
 from raftchaos.experiments.spec.variables import VARIABLE_RULE, is_variable_name, validate_has_value
-from raftchaos.experiments.state.resolved import DEFAULT_RECOVERY_TIMEOUT_SECONDS
 from raftchaos.faults.spec.resolved import MAX_SEED
 from raftchaos.probes.spec.application import ApplicationReference, ApplicationSpec
 
@@ -90,10 +89,10 @@ class OrchestrationSpec(SpecModel):
         "steps run (otherwise the task is aborted), and after the steps.",
     ] = []
     recovery_timeout_seconds: Annotated[
-        Duration,
+        Duration | None,
         "Time that the service has to return to its steady state after the last fault, in seconds, above 0, at most a "
-        "day; default 60.",
-    ] = DEFAULT_RECOVERY_TIMEOUT_SECONDS
+        "day; if omitted, 60, or 90 with a `service` probe.",
+    ] = None
     load: Annotated[
         list[Load],
         Meta(max_length=limits.MAX_LOADS),

@@ -32,6 +32,8 @@ from raftchaos.faults.spec.verdict_traffic import find_verdict_traffic
 from raftchaos.probes.spec.resolved import BoundedName, ResolvedLoad, ResolvedProbe
 
 DEFAULT_RECOVERY_TIMEOUT_SECONDS: Final = 60.0
+SERVICE_RECOVERY_TIMEOUT_SECONDS: Final = 90
+"""The default with a `service` probe, which judges silence. Sound clients wait for up to a minute between attempts."""
 
 _Deadline = Annotated[float, Meta(gt=0, le=limits.MAX_DEADLINE)]
 

@@ -45,7 +45,13 @@ from raftchaos.experiments.spec.documents import API_VERSION, DOCUMENT_KINDS, Ch
 from raftchaos.experiments.spec.ramp import StepVariant
 from raftchaos.experiments.spec.steps import UnconditionalStep, iter_spec_entries
 from raftchaos.experiments.spec.variables import environment_values, render_document, variable_values
-from raftchaos.experiments.state.resolved import OnNoTargets, ResolvedOrchestration, seed_of_name
+from raftchaos.experiments.state.resolved import (
+    DEFAULT_RECOVERY_TIMEOUT_SECONDS,
+    SERVICE_RECOVERY_TIMEOUT_SECONDS,
+    OnNoTargets,
+    ResolvedOrchestration,
+    seed_of_name,
+)
 from raftchaos.experiments.state.statuses import CoordinationMode
 from raftchaos.experiments.validation.cell import REPAIRED_ANNOTATION, resolve_cell
 from raftchaos.experiments.validation.default_pods import (
@@ -536,6 +542,8 @@ def _build_experiment(
     ]
     steady_state += spec.safety.implied_probes()
     steady_state += recovery_checks([load.name for load in spec.load], tuple(steady_state))
+    watches_service = any(probe.type == "service" for probe in steady_state)
+    default_recovery_seconds = SERVICE_RECOVERY_TIMEOUT_SECONDS if watches_service else DEFAULT_RECOVERY_TIMEOUT_SECONDS
     return ResolvedOrchestration(
         name=model.metadata.name,
         mode=CoordinationMode(spec.coordination_mode),
@@ -550,7 +558,7 @@ def _build_experiment(
         variables=variables_in_conditions(steps, variable_values(spec.variables)),
         on_no_targets=OnNoTargets(spec.target_nodes.on_no_targets),
         steady_state=tuple(steady_state),
-        recovery_timeout_seconds=spec.recovery_timeout_seconds,
+        recovery_timeout_seconds=spec.recovery_timeout_seconds or float(default_recovery_seconds),
         load=tuple(load.resolve() for load in spec.load),
         assertions=(
             *(assertion.resolve() for assertion in spec.assertions),

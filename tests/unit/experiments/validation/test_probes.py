@@ -57,6 +57,14 @@ def test_the_shortest_probe_has_all_defaults() -> None:
     assert probe.source_nodes is SourcePolicy.ONE
 
 
+def test_a_watched_service_gets_longer_to_recover_than_a_sound_client_pauses() -> None:
+    page = {"name": "page", "type": "http", "parameters": URL}
+    worker = {"name": "worker", "type": "service", "parameters": {"service": "worker"}}
+    assert resolve_probes(page).recovery_timeout_seconds == 60
+    assert resolve_probes(page, worker).recovery_timeout_seconds == 90
+    assert resolve_probes(worker, recoveryTimeoutSeconds=60).recovery_timeout_seconds == 60
+
+
 def test_every_field_reaches_the_resolved_probe() -> None:
     fields = {
         "name": "shop",
