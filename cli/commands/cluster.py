@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 def command() -> None:
     """Make this host found, join or leave a cluster, as a service of systemd.
 
-    These commands are for root, on a host with the Debian package. Further settings of the peer, which have the names
+    These commands are for root, on a host with the .deb or the .rpm. Further settings of the peer, which have the names
     of the options of `raftchaos peer`, go into /etc/raftchaos/peer.yaml, before or afterward. `raftchaos status` shows
     the cluster.
     """
@@ -113,8 +113,8 @@ def join(addresses: tuple[str, ...], token_file: IO[str] | None, output: str, **
 def leave(force: bool, output: str) -> int:
     """Revert the faults of this host, remove its node from the cluster, and stop and disable the service.
 
-    This interrupts the node's runs, closes its proxies, and deletes the peer's data and keys. Removing the Debian
-    package runs this command. For a peer that you have started yourself, use `raftchaos node remove` instead.
+    This interrupts the node's runs, closes its proxies, and deletes the peer's data and keys. Removing the package
+    runs this command. For a peer that you have started yourself, use `raftchaos node remove` instead.
 
     The data is kept if this is the only node, or if the cluster does not confirm the removal; in the latter case, the
     exit code is 3. If the cluster refuses, because it needs this voter, the peer keeps running. If a fault cannot be

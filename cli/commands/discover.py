@@ -29,8 +29,8 @@ from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATC
 def command(seconds: int, peers: str, output: str) -> None:
     """Show the services of all nodes, and which of them calls which.
 
-    Every peer watches the TCP connections of its host, containers and pods. It reads no payload and changes nothing.
-    Without a peer or a login, this shows the services of this machine.
+    Every peer watches the TCP connections of its host, containers and pods. It changes nothing, and reads only DNS
+    responses and whether an answer begins as HTTP. Without a peer or a login, this shows the services of this machine.
 
     \b
     Example:

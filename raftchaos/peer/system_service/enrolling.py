@@ -43,7 +43,7 @@ def enroll(options: Mapping[str, Any], token: JoinToken | None) -> ClusterStatus
     if not unit.is_installed():
         raise HostEnvironmentError(
             f"found no running systemd with the unit {unit.UNIT}",
-            hint="install the Debian package of raftchaos, or start a peer yourself with `raftchaos peer`",
+            hint="install the .deb or the .rpm of raftchaos, or start a peer yourself with `raftchaos peer`",
         )
     old_text = read_text(unit.CONFIG_FILE) if unit.CONFIG_FILE.exists() else None
     config = complete_settings({} if old_text is None else read_config(unit.CONFIG_FILE), options)
