@@ -150,7 +150,7 @@ class ExternalSeries:
         notes = list(forecast.notes)
         if series is not self._series:
             notes.append(f"For this horizon, the readings were averaged over {duration(series.step)}.")
-        if horizon > len(series):
+        if len(points) > len(series):
             history = duration(len(series) * series.step)
             notes.append(f"The horizon is longer than the history of {history}, so the intervals may be too narrow.")
         return replace(forecast, points=points, notes=tuple(notes))

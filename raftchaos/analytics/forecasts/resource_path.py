@@ -6,6 +6,7 @@ from statistics import NormalDist
 from typing import Final, NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts.blocks import DAY
 from raftchaos.analytics.forecasts.depletion import MIN_RISE, NoEstimate, TimeLeft, estimate_time_left
@@ -108,6 +109,26 @@ def find_depletion(readings: Readings, limit: Limit, min_rise: float = MIN_RISE)
     if isinstance(time_left, NoEstimate):
         return time_left
     return Depletion(readings, limit, time_left) if time_left.expected <= MAX_SECONDS_AHEAD else NoEstimate.NOT_RISING
+
+
+def short_of_limit(
+    path: ForecastPath, limit: Limit, readings: Readings, *, current: float, earliest_end: float
+) -> ForecastPath:
+    """Return the path of a resource that is not expected to run out, as far as its readings support it.
+
+    A model expects no clean-up, and continues a young rise for weeks. If it thus reaches the limit, its path ends
+    halfway between the highest reading and that limit, or stays there until the time `earliest_end`.
+    The `current` level stands in for a highest reading that was beyond the limit.
+    """
+    crossing = path.crossing(limit)
+    if crossing is None or crossing.expected is None:
+        return path
+    excess_of_peak = float(np.nanmax(limit.direction * (readings.values - limit.value)))
+    excess = (excess_of_peak if excess_of_peak < 0 else limit.excess(current)) / 2
+    halfway = replace(limit, value=limit.value + limit.direction * excess)
+    end = (path.crossing(halfway) or crossing).expected or crossing.expected
+    path = path.between(float(path.times[0]), max(end, earliest_end))
+    return path.shifted(-limit.direction * np.maximum(0, limit.direction * (path.median - halfway.value)))
 
 
 def _level_of_exhaustion(limit: Limit) -> float:

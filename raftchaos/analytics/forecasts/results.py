@@ -16,7 +16,7 @@ from raftchaos.analytics.forecasts.model import ForecastModel, naive_forecast
 from raftchaos.analytics.forecasts.path import ForecastPath, Seasons
 from raftchaos.analytics.forecasts.prediction import Prediction
 from raftchaos.analytics.forecasts.preparation import PreparedSeries
-from raftchaos.analytics.forecasts.resource_path import Depletion, Readings, find_depletion
+from raftchaos.analytics.forecasts.resource_path import Depletion, Readings, find_depletion, short_of_limit
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.views import Decomposition, Forecast, ForecastMethod, ForecastPoint, Limit, Season
 from raftchaos.analytics.series import Floats, Series
@@ -83,7 +83,7 @@ def with_depletion(
     outcomes = [find_depletion(readings, limit) for limit in limits]
     depletions = [outcome for outcome in outcomes if isinstance(outcome, Depletion)]
     if not depletions:
-        return forecast
+        return _with_routine_cleanups(forecast, readings, limits) if len(model.cleanups) > 1 else forecast
     first = min(depletions, key=lambda depletion: depletion.time_left.expected)
     by_model = ForecastPath.of(forecast.points)
     path = first.path(Seasons.of(decomposition_of(model, series)), by_model).sampled(by_model.times).clipped(bounds)
@@ -94,6 +94,22 @@ def with_depletion(
         notes=(),
         fit_errors={},
     )
+
+
+def _with_routine_cleanups(forecast: Forecast, readings: Readings, limits: Sequence[Limit]) -> Forecast:
+    """End a forecast before a limit from which repeated clean-ups have always kept the series, as an insight does."""
+    by_model = ForecastPath.of(forecast.points)
+    path = by_model
+    for limit in limits:
+        if np.nanmax(limit.direction * (readings.values - limit.value)) < 0:
+            current = float(readings.values[-1])
+            path = short_of_limit(path, limit, readings, current=current, earliest_end=forecast.points[0].at)
+    if path is by_model:
+        return forecast
+    kept = [point for point in forecast.points if point.at <= path.end]
+    points = path.sampled(by_model.times[: len(kept)]).points([point.naive for point in kept])
+    note = wording.reach_note(kept[-1].at - float(readings.times[-1]))
+    return replace(forecast, points=points, notes=(*forecast.notes, note))
 
 
 def to_decomposition(

@@ -15,7 +15,7 @@ from raftchaos.analytics.forecasts.blocks import DAY, HOUR
 from raftchaos.analytics.forecasts.depletion import MIN_RISE, NoEstimate
 from raftchaos.analytics.forecasts.long_range import MIN_LONG_HISTORY, LongRangeForecast
 from raftchaos.analytics.forecasts.path import ForecastPath
-from raftchaos.analytics.forecasts.resource_path import Readings, find_depletion
+from raftchaos.analytics.forecasts.resource_path import Readings, find_depletion, short_of_limit
 from raftchaos.analytics.insights.assessed import Assessed
 from raftchaos.analytics.insights.metric_model import MetricModel, has_left_interval
 from raftchaos.analytics.results.views import (
@@ -111,7 +111,7 @@ def _assess_resource(result: Assessed, model: MetricModel, readings: Readings, *
     if insight.is_sudden or insight.is_beyond_limit(insight.current):
         return result
     for limit in limits:
-        path = _short_of_limit(path, insight, limit, readings)
+        path = short_of_limit(path, limit, readings, current=insight.current, earliest_end=insight.due_at)
     return Assessed.along(replace(insight, status=InsightStatus.OK, crossing=None), path)
 
 
@@ -166,23 +166,6 @@ def _with_depletion(
         trend_per_hour=HOUR * depletion.per_second(seasons),
     )
     return Assessed.along(insight, depletion.path(seasons, result.path).clipped(model.descriptor.bounds))
-
-
-def _short_of_limit(path: ForecastPath, insight: Insight, limit: Limit, readings: Readings) -> ForecastPath:
-    """Return the path of a resource that is not expected to run out, as far as its readings support it.
-
-    A model expects no clean-up, and continues a young rise for weeks. If it thus reaches the limit, its path ends
-    halfway between the highest reading and that limit, or stays there until the insight is due.
-    """
-    crossing = path.crossing(limit)
-    if crossing is None or crossing.expected is None:
-        return path
-    excess_of_peak = float(np.nanmax(limit.direction * (readings.values - limit.value)))
-    excess = (excess_of_peak if excess_of_peak < 0 else limit.excess(insight.current)) / 2
-    halfway = replace(limit, value=limit.value + limit.direction * excess)
-    end = (path.crossing(halfway) or crossing).expected or crossing.expected
-    path = path.between(float(path.times[0]), max(end, insight.due_at))
-    return path.shifted(-limit.direction * np.maximum(0, limit.direction * (path.median - halfway.value)))
 
 
 def _joined(history: Series, recent: Series, newest: Series | None) -> Readings:

@@ -95,6 +95,18 @@ def test_a_file_gets_the_time_of_the_alert() -> None:
     assert drawn.expected == pytest.approx(insight.crossing.expected, abs=600)
 
 
+@pytest.mark.parametrize("direction", [1, -1])
+def test_a_file_whose_logs_rotate_weekly_is_not_expected_to_run_out(direction: int) -> None:
+    times = np.arange(0.0, 27 * DAY, 3600)
+    used = 92 + 5 * (times / (7 * DAY) % 1) + np.random.default_rng(1).normal(0, 0.03, len(times))
+    limit = LIMIT if direction > 0 else Limit(0, "lower", "objective")
+    file = ExternalSeries("disk", list(zip(NOW + times, used if direction > 0 else 100 - used, strict=True)), None, ())
+    forecast = file.forecast(7 * DAY, [limit])
+    assert ForecastPath.of(forecast.points).crossing(limit) is None
+    assert forecast.points[-1].at - file.last_reading_at == pytest.approx(3 * DAY, rel=0.1)
+    assert forecast.notes[-1].startswith("The readings support no forecast further ahead than")
+
+
 @pytest.mark.parametrize("kind", [ObjectiveKind.SATURATION, ObjectiveKind.TRAFFIC])
 @pytest.mark.parametrize("level", [10, 65])
 def test_after_a_change_of_level_the_sentence_and_the_path_have_the_same_value(level: int, kind: ObjectiveKind) -> None:
