@@ -174,6 +174,7 @@ class Peer:
             describe=self._describe,
             # Registration waits until the faults from before the last restart are reverted and reported.
             clean=lambda: self.executor.has_reverted_leftovers and self.agent.previous_runs_reported,
+            record=directory.record_registration,
         )
         self.lease_renewer = LeaseRenewer(
             peer_context, health=lambda: self.readiness.degraded_reasons(), reverting=lambda: self.agent.reverting()

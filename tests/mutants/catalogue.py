@@ -820,7 +820,7 @@ MUTANTS = (
     Mutant(
         "peers detect a forgotten incarnation",
         "peer.lifecycle.peer_replica:PeerReplica.on_peer_message",
-        "previous_incarnation",
+        "previous_registration",
         "unit/peer/test_peer_membership.py",
         "is_unknown_start = False",
     ),

@@ -176,7 +176,7 @@ class PeerProcess:
             cluster_id=CLUSTER,
             directory_id=self.identity.directory_id,
             incarnation=incarnation,
-            previous_incarnation=self.directory.previous_incarnation,
+            previous_registration=self.directory.previous_registration,
             data_dir=machine.folder,
             listen=self.address,
             advertise=self.address,
@@ -217,6 +217,7 @@ class PeerProcess:
             peer,
             describe=self._describe,
             clean=lambda: self.executor.has_reverted_leftovers and self.agent.previous_runs_reported,
+            record=self.directory.record_registration,
         )
         self.lease_renewer = LeaseRenewer(peer, health=tuple, reverting=lambda: self.agent.reverting())
         self.halts = LocalHalts(machine.folder, peer)

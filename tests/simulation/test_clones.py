@@ -148,6 +148,21 @@ def test_an_original_that_was_replaced_while_it_was_cut_off_keeps_running_withou
     hosts.until(lambda: is_registered(hosts, hosts["n3"]))
 
 
+@pytest.mark.parametrize("restarts", [1, 2, 3])
+def test_a_replaced_original_gets_no_vote_by_restarting_while_it_is_cut_off(hosts: Hosts, restarts: int) -> None:
+    hosts.cluster.network.cut(pairs_between({"n3"}, {"n1", "n2", "n4"}))
+    clone = boot_clone(hosts, "n3")
+    hosts.until(lambda: is_registered(hosts, clone) and not hosts.peer(clone.name).replica.recovering)
+    for _ in range(restarts):
+        hosts["n3"].kill_main()
+        hosts.advance(5.0)
+    hosts.cluster.network.cut(pairs_between({"n1", "n4"}, {"n2", "n3"}))
+    hosts.execute(ConfigureAutopilot(enabled=False))
+    hosts.advance(SETTLE_SECONDS)
+    original = hosts.peer("n3").replica
+    assert (original.recovering, original.leader) == (True, None)
+
+
 @pytest.mark.parametrize("seed", range(12))
 def test_no_second_majority_forms_under_random_partitions_and_restarts(seed: int) -> None:
     with Cluster(World(f"clones {seed}"), 5 if seed % 4 == 3 else 3) as cluster:

@@ -115,5 +115,5 @@ class ReplicaConfig:
     """The number of new log entries after which a snapshot is taken."""
     bytes_before_snapshot: int = limits.LOG_BYTES_BEFORE_SNAPSHOT
     """The total size of new log entries, in bytes, after which a snapshot is taken."""
-    previous_incarnation: int = 0
-    """The incarnation of the previous start according to the data directory, or 0 at the first start."""
+    previous_registration: int = 0
+    """The latest earlier incarnation that has tried to register, according to the data directory, or 0."""

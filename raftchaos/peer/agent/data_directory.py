@@ -56,6 +56,12 @@ class StoredIdentity(Record, frozen=True):
 
     It increases with each start, and differs even between copies of one directory.
     """
+    last_registration: Count | None = None
+    """The latest incarnation that has tried to register, or None if a release before 0.5.0 wrote the identity.
+
+    If the cluster records a later one, another copy of this directory has run. A start that has found no leader does
+    not count, or restarting behind a partition would erase that evidence.
+    """
 
 
 class DataDirectory:
@@ -84,8 +90,8 @@ class DataDirectory:
         self.identity = read_identity(path)
         self.is_identity_stored = True
         """False if `identity` is only in memory because the disk was full. `store_identity` then makes up for that."""
-        self.previous_incarnation = 0
-        """The incarnation of the previous start, according to this directory."""
+        self.previous_registration = 0
+        """The latest incarnation before this one that the cluster may have registered from this directory."""
 
     def begin_incarnation(self, name: str, clock: Clock) -> StoredIdentity:
         """Create and store a new incarnation, and return the updated identity.
@@ -98,7 +104,9 @@ class DataDirectory:
             Conflict: If the directory belongs to a peer with another name.
         """
         previous = self.identity
-        self.previous_incarnation = previous.incarnation if previous is not None else 0
+        if previous is not None:
+            recorded = previous.last_registration
+            self.previous_registration = previous.incarnation if recorded is None else recorded
         if previous is not None and previous.name != name:
             raise Conflict(
                 f"the data directory {self.path} belongs to the peer {previous.name!r}, but --name is {name!r}",
@@ -114,15 +122,23 @@ class DataDirectory:
                     was_admitted=False,
                     directory_id=uuid.uuid4().hex,
                     incarnation=now_ms,
+                    last_registration=0,
                 )
             )
         else:
             incremented_incarnation = previous.incarnation + 1 + secrets.randbelow(_MAX_INCARNATION_STEP)
+            incarnation = now_ms if now_ms > previous.incarnation else incremented_incarnation
             self._write_or_defer(
-                replace(previous, incarnation=now_ms if now_ms > previous.incarnation else incremented_incarnation)
+                replace(previous, incarnation=incarnation, last_registration=self.previous_registration)
             )
         assert self.identity is not None
         return self.identity
+
+    def record_registration(self) -> None:
+        """Record that the cluster may register this incarnation. Call this before asking it to. Raises `DiskFull`."""
+        assert self.identity is not None
+        if self.identity.last_registration != self.identity.incarnation:
+            self._write(replace(self.identity, last_registration=self.identity.incarnation))
 
     def advance_incarnation(self, incarnation: int) -> None:
         """Make the next start's incarnation larger than `incarnation`.
@@ -131,7 +147,8 @@ class DataDirectory:
         then shut down, and must not use this object again.
         """
         assert self.identity is not None
-        self._write(replace(self.identity, incarnation=max(self.identity.incarnation, incarnation)))
+        latest = max(self.identity.incarnation, incarnation)
+        self._write(replace(self.identity, incarnation=latest, last_registration=latest))
 
     def adopt_cluster(self, cluster: str, *, founds: bool = False) -> StoredIdentity:
         """Store the ID of the cluster. Call this before the Raft files are created.

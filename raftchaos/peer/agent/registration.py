@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.state_machine import results
 from raftchaos.cluster.state_machine.commands import Command, RegisterNode, UpdateProxies, encode
 from raftchaos.common import limits
-from raftchaos.common.errors import Busy, NoQuorum, OutcomeUnknown
+from raftchaos.common.errors import Busy, DiskFull, NoQuorum, OutcomeUnknown
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.proxy_manager import ProxyUsageTracker
 from raftchaos.peer.api.interface import raise_for_result
@@ -28,7 +28,14 @@ LOGGER = logging.getLogger(__name__)
 class Registration:
     """Registers the peer. The peer registers anew each time it starts; each start is called an *incarnation*."""
 
-    def __init__(self, peer: PeerContext, *, describe: Callable[[], RegisterNode], clean: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        peer: PeerContext,
+        *,
+        describe: Callable[[], RegisterNode],
+        clean: Callable[[], bool],
+        record: Callable[[], None],
+    ) -> None:
         """Prepare the registration.
 
         Args:
@@ -38,10 +45,12 @@ class Registration:
                 watchdog process that reverts faults) has exited, all its faults are reverted, and the cluster knows how
                 those faults ended. Registering waits for the cleanup, because the cluster takes a registration as proof
                 that the node's earlier faults are reverted.
+            record: Stores that this incarnation is about to register, or raises `DiskFull`.
         """
         self._peer = peer
         self._describe = describe
         self._is_clean = clean
+        self._record = record
         self._registered = asyncio.Event()
         self._status_changed = asyncio.Event()
         self._changed = asyncio.Event()  # The proxies have changed, or this incarnation is not in the registry.
@@ -122,8 +131,9 @@ class Registration:
         while True:
             await self._wait_for_leader()
             try:
+                self._record()
                 return (await self._peer.log.propose(request_id, encoded)).result
-            except (NoQuorum, Busy, OutcomeUnknown) as error:
+            except (NoQuorum, Busy, OutcomeUnknown, DiskFull) as error:
                 LOGGER.debug("the command %s has no response yet: %s", command.kind, error)
                 await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
 

@@ -434,7 +434,7 @@ def _replica_config(
         cluster_id=cluster,
         directory_id=identity.directory_id,
         incarnation=identity.incarnation,
-        previous_incarnation=directory.previous_incarnation,
+        previous_registration=directory.previous_registration,
         data_dir=directory.path,
         listen=settings.raft_listen,
         advertise=advertised_address(settings.raft_listen, settings.advertise),

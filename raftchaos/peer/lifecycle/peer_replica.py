@@ -172,7 +172,7 @@ class PeerReplica(Replica):
         config = self.config
         registered_incarnation = message["incarnation"]
         is_unknown_start = (
-            registered_incarnation > config.previous_incarnation and registered_incarnation != config.incarnation
+            registered_incarnation > config.previous_registration and registered_incarnation != config.incarnation
         )
         # Do not start a second recovery. After the first, a peer whose registry lags may still report the same
         # incarnation.

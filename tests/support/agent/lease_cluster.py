@@ -124,7 +124,9 @@ class LeasePeer:
         self.request_ids = self.this.request_ids
         self.keeper = LeaseRenewer(self.this, health=lambda: self.unwell)
         self.leader = Leader(self.this, plan)
-        self.registration = Registration(self.this, describe=self.describe, clean=lambda: self.clean)
+        self.registration = Registration(
+            self.this, describe=self.describe, clean=lambda: self.clean, record=lambda: None
+        )
         self.keeper.add_listener(self)
 
     def state(self) -> ClusterState:

@@ -95,7 +95,7 @@ async def test_no_cluster_is_founded_if_a_port_is_taken(tmp_path: Path) -> None:
 async def test_a_peer_notices_from_the_registry_that_its_disk_was_rolled_back(
     tmp_path: Path, previous: int, is_rolled_back: bool
 ) -> None:
-    own_config = dataclasses.replace(config(tmp_path / "b"), incarnation=9, previous_incarnation=previous)
+    own_config = dataclasses.replace(config(tmp_path / "b"), incarnation=9, previous_registration=previous)
     other_config = dataclasses.replace(config(tmp_path / "a"), name="a")
     replica = PeerReplica.join(own_config, ReplicatedState(), members={"a": other_config.advertise})
     other = PeerReplica.join(other_config, ReplicatedState(), members={"b": own_config.advertise})

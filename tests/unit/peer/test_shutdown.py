@@ -86,13 +86,14 @@ def test_two_starts_from_copies_of_a_directory_differ_also_after_a_clock_that_wa
 
     original = DataDirectory(tmp_path / "original")
     first = original.begin_incarnation("a", ClockAhead()).incarnation
+    original.record_registration()
     original.close()
     shutil.copytree(tmp_path / "original", tmp_path / "copy")
     incarnations = []
     for folder in ("original", "copy"):
         directory = DataDirectory(tmp_path / folder)
         incarnations.append(directory.begin_incarnation("a", SystemClock()).incarnation)
-        assert directory.previous_incarnation == first
+        assert directory.previous_registration == first
         directory.close()
     assert min(incarnations) > first
     assert incarnations[0] != incarnations[1]
@@ -111,4 +112,16 @@ def test_a_peer_ends_when_its_replica_stopped_while_it_started(tmp_path: Path) -
     replica.stopped.set()
     with pytest.raises(HostEnvironmentError, match="the disk is full"):
         asyncio.run(wait_for_shutdown())
+    directory.close()
+
+
+def test_only_a_start_that_has_tried_to_register_counts_as_the_previous_one(tmp_path: Path) -> None:
+    directory = DataDirectory(tmp_path)
+    registered = directory.begin_incarnation("a", SystemClock()).incarnation
+    directory.record_registration()
+    for _ in range(2):
+        directory.close()
+        directory = DataDirectory(tmp_path)
+        directory.begin_incarnation("a", SystemClock())
+        assert directory.previous_registration == registered
     directory.close()
