@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from tests.simulation.peer import PeerProcess
 
 HASH_EVERY = 7
-UNTRACED_FIELDS = ("orchestration", "directory", "term", "evaluation", "revision", "summary")
+UNTRACED_FIELDS = ("orchestration", "directory", "term", "evaluation", "revision", "summary", "damage")
 
 
 class StateCheck:
