@@ -116,7 +116,7 @@ def command(
       raftchaos run chaos --resume
       raftchaos template flapping | raftchaos run - --application chaos/application.yaml --wait
     """
-    from raftchaos.cli.matrix_run import MatrixRun
+    from raftchaos.cli.matrix_run import MatrixRun, with_repaired
 
     documents = read_documents(files, settings, application=application)
     experiments = experiments_of(documents)
@@ -125,7 +125,7 @@ def command(
     scheduled_experiments = [document for document in experiments if document.data["spec"].get("schedule") is not None]
     immediate_experiments = [document for document in experiments if document not in scheduled_experiments]
     matrix_run = MatrixRun(immediate_experiments, documents)
-    _check_repaired(repaired, immediate_experiments, matrix_run)
+    _check_repaired(repaired, experiments, matrix_run)
     _check_matrix_options(matrix_run, parallel=parallel, resume=resume)
     check_reports(reports, len(immediate_experiments), has_matrix=matrix_run.has_table)
     # The peer of the application's project holds the secrets that the application refers to.
@@ -145,9 +145,8 @@ def command(
                 f"{name} has a schedule, so it does not run now, and there is nothing to wait for",
                 hint=f"leave out --wait and --report; then `raftchaos schedule trigger {name}` runs it now",
             )
-        schedules = call_peer(
-            peers, lambda client: _save_schedules(client, scheduled_experiments, documents, may_replace=replace)
-        )
+        to_save = [with_repaired(experiment, repaired) for experiment in scheduled_experiments]
+        schedules = call_peer(peers, lambda client: _save_schedules(client, to_save, documents, may_replace=replace))
         if not experiments:
             show(
                 output, {"schedules": schedules}, *(part for schedule in schedules for part in schedule_parts(schedule))

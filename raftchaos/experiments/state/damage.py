@@ -6,6 +6,7 @@ baseline, since a broken service would otherwise be compared with itself.
 
 from __future__ import annotations
 
+import zlib
 from typing import Annotated, Final
 
 from msgspec import Meta
@@ -22,6 +23,7 @@ MAX_DAMAGE_BYTES: Final = 64 * 1024
 """The encoded size of all damage in the cluster's state, which is enough for hundreds of instances."""
 _MAX_NAME_BYTES: Final = 128
 MAX_ROUTE_LENGTH: Final = 200
+_CHECKSUM_MASK: Final = 2**24 - 1
 
 
 class StoppedWork(Record, frozen=True, array_like=True, tag="stoppedWork"):
@@ -38,6 +40,9 @@ class FailingRoute(Record, frozen=True, array_like=True, tag="failingRoute"):
     """A route whose requests still failed or were late."""
 
     route: Annotated[str, Meta(max_length=MAX_ROUTE_LENGTH)]
+    """The name to show. A secret in it is concealed."""
+    checksum: Count
+    """The `route_checksum` of the whole name, by which the route is recognized."""
     bad_share: Finite
     usual_ms: Count
     """The time that its requests took before the faults."""
@@ -79,6 +84,11 @@ class StoredDamage(Record, frozen=True, array_like=True):
     def key(self) -> DamageKey:
         """The node, the service and the instance."""
         return self.damage.node, self.damage.service, self.damage.instance
+
+
+def route_checksum(route: str) -> int:
+    """Return a number that tells a service's routes apart, but is too short to reveal a secret in their names."""
+    return zlib.crc32(route.encode(errors="replace")) & _CHECKSUM_MASK
 
 
 def short_name(name: str) -> str:

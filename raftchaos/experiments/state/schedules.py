@@ -71,10 +71,15 @@ class Schedule(Record, frozen=True):
     """Whether a task starts although a metric of a target node is, or may be, beyond its limit."""
 
     @property
+    def without_repairs(self) -> Schedule:
+        """The schedule as it is stored: `repaired_services` counts when it is saved, and not at each firing."""
+        return replace(self, orchestration=replace(self.orchestration, repaired_services=()))
+
+    @property
     def digest(self) -> str:
         """The hexadecimal SHA-256 of the schedule's definition, excluding its history, owner and `suspended` flag."""
         definition = replace(
-            self,
+            self.without_repairs,
             suspended=False,
             next_due_ms=0,
             planned_ms=0,

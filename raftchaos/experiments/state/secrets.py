@@ -74,7 +74,7 @@ def concealer_of(experiment: ResolvedOrchestration, names: Iterable[str]) -> Con
     kept_names = {*names, *RunStatus, *TaskStatus, experiment.name, experiment.namespace, experiment.environment}
     kept_names.update(load.name for load in experiment.load)
     for probe in (*experiment.steady_state, *(hook.action for hook in experiment.hooks)):
-        kept_names.update((probe.name, probe.type))
+        kept_names.update(filter(None, (probe.name, probe.type, probe.watched_service, probe.watched_dependency)))
     for step in experiment.steps:
         kept_names.update((step.name, *step.services, *map(str, step.pods), *(pod.namespace for pod in step.pods)))
         for fault in step.faults:

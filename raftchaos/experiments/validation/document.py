@@ -353,10 +353,11 @@ def _resolve_secrets(
     """Return the experiment with its secrets, and report those that it cannot keep."""
     spec = _mapping_at(document.data, "spec")
     context = ValidationContext(document.origin, (*document.prefix, "spec"), problems)
-    reject_secret_arguments(context, spec, document.environment_values)
+    source_spec = _mapping_at(document.source_data, "spec")
+    reject_secret_arguments(context, spec, source_spec, document.environment_values)
     if not is_top_level:  # A nested experiment sends no requests.
         return experiment
-    from_headers = find_header_credentials(context, spec, _mapping_at(document.source_data, "spec"))
+    from_headers = find_header_credentials(context, spec, source_spec)
     return with_secrets(experiment, from_environment, from_headers)
 
 

@@ -26,14 +26,17 @@ _FIELDS_WITH_FREE_KEYS: Final = ("variables", "expect", "body", "arguments")
 """The fields in which a key such as `headers` or `command` does not have its usual meaning."""
 
 
-def reject_secret_arguments(context: ValidationContext, spec: Mapping[str, Any], secrets: Mapping[str, str]) -> None:
+def reject_secret_arguments(
+    context: ValidationContext, spec: Mapping[str, Any], source_spec: Mapping[str, Any], secrets: Mapping[str, str]
+) -> None:
     """Report each argument of a command that has a secret value, since every user of a node can read arguments.
 
-    `context.path` is the path of the rendered `spec`.
+    `context.path` is the path of the rendered `spec`. An argument that is the same in `source_spec` has no expression.
     """
+    written_texts = dict(_texts(source_spec, ()))
     for path, text in _texts(spec, ()):
         match path:
-            case (*_, "parameters", "command", int(position)) if position > 0:
+            case (*_, "parameters", "command", int(position)) if position > 0 and written_texts.get(path) != text:
                 for name, value in secrets.items():
                     if Concealer({value: MASK}).conceal(text) != text:
                         violation = InvalidValue(

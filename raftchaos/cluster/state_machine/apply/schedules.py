@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.planning import admission
 from raftchaos.cluster.state_machine import commands, results
 from raftchaos.cluster.state_machine.apply.access import is_token_valid
+from raftchaos.cluster.state_machine.apply.damage import forget_repaired
 from raftchaos.cluster.state_machine.apply.tasks import submit_task, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.results import CommandResult
@@ -40,7 +41,7 @@ def scheduled_task_id(schedule: str, at_ms: int) -> str:
 
 def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> CommandResult:
     """Add or replace a schedule."""
-    schedule = command.schedule
+    schedule = command.schedule.without_repairs
     existing = transaction.schedules.get(schedule.name)
     if existing is None and len(transaction.schedules) >= MAX_SCHEDULES:
         return results.refuse(
@@ -64,6 +65,7 @@ def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> C
         )
     firings = _trim_firings(transaction, existing.firings if existing is not None else (), schedule.history_limit)
     transaction.schedules.put(schedule.name, replace(schedule, firings=firings))
+    forget_repaired(transaction, command.schedule.orchestration)
     return results.ok(schedule=schedule.name, nextMs=schedule.next_due_ms)
 
 

@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 from raftchaos.experiments.evaluation.sequential_test import binomial_tail_bound
 from raftchaos.experiments.evaluation.service.records import SECOND_MS, Evidence, Recovery, Second, between, is_observed
 from raftchaos.experiments.reasons.service import ServiceCause
-from raftchaos.experiments.state.damage import MAX_ROUTE_LENGTH, FailingRoute
+from raftchaos.experiments.state.damage import MAX_ROUTE_LENGTH, FailingRoute, route_checksum
 from raftchaos.probes.results.service_activity import OTHER_ROUTES, PROMPT_CALL_MS, LinkRole, RouteActivity
 
 HANG_MS: Final = 15_000
@@ -263,7 +263,10 @@ def has_background_calls(seconds: Sequence[Second], at_least: float) -> bool:
 def is_repaired(defect: FailingRoute, seconds: Sequence[Second]) -> bool:
     """Return whether a route that an earlier task has left failing has requests, and far fewer bad ones."""
     usual = RouteBaseline(total=1, usual_ms=defect.usual_ms)
-    tallies = _tally_routes(seconds, {defect.route: usual}).get(defect.route, [])
+    name = next((name for name in _tally_routes(seconds, {}) if route_checksum(name) == defect.checksum), None)
+    if name is None:
+        return False
+    tallies = _tally_routes(seconds, {name: usual})[name]
     total = sum(tally.total for tally in tallies)
     return sum(tally.bad for tally in tallies) < defect.bad_share * total / 4
 
@@ -461,7 +464,7 @@ def _route_recovery(name: str, tallies: Sequence[_Tally], usual: RouteBaseline, 
 
 def _still_failing(name: str, usual: RouteBaseline, bad: int, total: int) -> Recovery:
     is_kept = usual.is_frequent and len(name) <= MAX_ROUTE_LENGTH  # A later baseline may not show a rare route.
-    damage = (FailingRoute(name, bad / total, usual.usual_ms),) if is_kept else ()
+    damage = (FailingRoute(name, route_checksum(name), bad / total, usual.usual_ms),) if is_kept else ()
     return Recovery(Evidence(ServiceCause.STILL_FAILING, name, bad, total), damage=damage)
 
 

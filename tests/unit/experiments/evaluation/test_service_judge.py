@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.common import limits
+from raftchaos.common.concealment import MASK, Concealer
 from raftchaos.common.records.record import MAX_INT64, pack
 from raftchaos.experiments.evaluation.service.judge import Judgment, judge_service
 from raftchaos.experiments.evaluation.service.records import Expectations, FaultPeriod, PeriodKind, Second
@@ -527,6 +528,16 @@ def test_a_service_that_was_left_broken_is_no_baseline(name: str) -> None:
     healthy, broken = BROKEN[name]
     damage = judge(Sample(healthy, RECONNECTING, broken)).damage
     expectations = Expectations("shop", "redis", earlier_damage=damage)
+    assert judge_service(records((broken, 95)), (), expectations).objection.cause is Cause.STILL_BROKEN
+    assert judge_service(records((healthy, 30)), (), expectations).objection is None
+
+
+def test_a_failing_route_is_recognized_although_its_name_was_concealed() -> None:
+    healthy, broken = BROKEN["a slow route"]
+    (defect,) = judge(Sample(healthy, RECONNECTING, broken)).damage
+    concealed = Concealer.masking([defect.route]).conceal(defect)
+    assert concealed.route == MASK
+    expectations = Expectations("shop", "redis", earlier_damage=(concealed,))
     assert judge_service(records((broken, 95)), (), expectations).objection.cause is Cause.STILL_BROKEN
     assert judge_service(records((healthy, 30)), (), expectations).objection is None
 

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cluster.state_machine import snapshot
+from raftchaos.cluster.state_machine.commands import SaveSchedule
 from raftchaos.cluster.state_machine.task_summary import FinishedTask
 from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
@@ -20,8 +21,11 @@ from raftchaos.experiments.evaluation.service.findings import with_service_findi
 from raftchaos.experiments.reasons.assertions import DefectiveWrites, JobsNotDone, WritesVerified
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.experiments.reasons.steady_state import NotRecoveredUnderFault
+from raftchaos.experiments.state.damage import Damage
 from raftchaos.experiments.state.evaluation import Evaluation, StoredAssertionResult
 from raftchaos.experiments.state.runs import Run
+from raftchaos.experiments.state.schedules import Schedule, ScheduleTiming
+from raftchaos.experiments.state.secrets import concealer_of
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
@@ -212,6 +216,26 @@ def test_the_cluster_remembers_the_work_that_a_task_has_stopped(
     driver.begin("next", steady_state=(replace(SERVICE_PROBE, parameters=watched),), repaired_services=repaired)
     assert outcome(driver.finish("next")) == expected
     assert bool(driver.state.damage) == is_remembered
+
+
+def test_saving_a_schedule_forgets_the_damage_of_repaired_services_once() -> None:
+    driver = ObservedDriver(behaves(WORKER, RECONNECTING, HEARTBEATS), step("down", 3))
+    driver.finish("t")
+    assert driver.state.damage
+    plain = Schedule("nightly", orchestration(), ScheduleTiming(cron="0 2 * * *"), next_due_ms=2 * START_MS)
+    marked = replace(plain, orchestration=orchestration(repaired_services=("shop",)))
+    driver.must(SaveSchedule(marked))
+    assert not driver.state.damage
+    assert driver.state.schedules["nightly"].orchestration == plain.orchestration
+    assert marked.digest == plain.digest
+
+
+def test_damage_keeps_the_names_by_which_it_is_found_if_a_secret_spells_them() -> None:
+    experiment = orchestration(
+        steady_state=(replace(SERVICE_PROBE, name="watch"),), secrets={"A": "shop", "B": "redis"}
+    )
+    damage = Damage("n1", "shop", "", "redis", ())
+    assert concealer_of(experiment, ()).conceal(damage) == damage
 
 
 def test_a_task_that_has_passed_does_not_explain_a_crash_in_the_next() -> None:

@@ -94,6 +94,11 @@ def test_a_secret_is_refused_as_the_argument_of_a_command():
     assert submit(spec, {"token": "public"}).hooks[0].action.parameters["command"] == ["notify", "--token=public"]
 
 
+def test_a_literal_argument_may_happen_to_contain_a_value_from_the_environment():
+    experiment = submit(hook("{command: [notify, production-channel]}", "command"), value="prod")
+    assert experiment.hooks[0].action.parameters["command"] == ["notify", "production-channel"]
+
+
 @pytest.mark.parametrize(
     ("url", "shown"),
     [("https://chat/services/a", "https://chat/(hidden)"), ("https://chat:8443", "https://chat:8443")],
