@@ -26,6 +26,8 @@ REPAIRED_ANNOTATION: Final = "raftchaos.io/repaired"
 """The names of `raftchaos run --repaired`, one on each line."""
 
 _TEXT_ANNOTATIONS: Final = (SERVICE_ANNOTATION, DEPENDENCY_ANNOTATION, ACCEPTED_ANNOTATION, DIGEST_ANNOTATION)
+_SWITCH_WORDS: Final = ("true", "false", "yes", "no", "on", "off")
+"""These are read as text, so `false` would be a reason, and accept the failure."""
 _MILLISECONDS: Final = re.compile(r"[0-9]{1,14}")
 
 
@@ -64,6 +66,8 @@ def _find_violations(annotations: Mapping[str, str]) -> dict[str, str]:
         if text is not None and (not text.strip() or len(text) > MAX_CELL_TEXT_LENGTH):
             subject = "a reason" if name == ACCEPTED_ANNOTATION else "a text"
             expected_by_name[name] = f"{subject} of 1 to {MAX_CELL_TEXT_LENGTH} characters"
+    if annotations.get(ACCEPTED_ANNOTATION, "").strip().lower() in _SWITCH_WORDS:
+        expected_by_name[ACCEPTED_ANNOTATION] = "the reason for accepting the failure, or no such annotation"
     if annotations.get(FAULT_ANNOTATION) not in tuple(FaultKind):
         expected_by_name[FAULT_ANNOTATION] = f"one of {', '.join(FaultKind)}"
     if not _MILLISECONDS.fullmatch(annotations.get(RUN_ANNOTATION, "0")):

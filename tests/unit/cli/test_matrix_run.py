@@ -173,7 +173,7 @@ def test_the_stamp_reaches_the_cluster_and_changes_with_the_file() -> None:
     assert len(digests) == 2
 
 
-@pytest.mark.parametrize("reason", [" ", "x" * 1000, True])
+@pytest.mark.parametrize("reason", [" ", "x" * 1000, True, False, "no"])
 def test_an_acceptance_needs_a_reason(reason: object) -> None:
     with pytest.raises(InvalidDocument, match="accepted"):
         experiment("api-db-down", **{ACCEPTED_ANNOTATION: reason})
