@@ -32,6 +32,7 @@ from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.results.left_behind import not_shown_by_rows
 from raftchaos.scan.results.progress import FlowFinishing, OperationStarted
 from raftchaos.scan.results.scan_result import DocumentedOperation, ScannedRequest, ScanResult, SkippedRequest
+from raftchaos.scan.wording.coverage import describe_skipped
 from raftchaos.scan.wording.sentences import describe_exit
 from raftchaos.scan.workflow import start_errors
 from raftchaos.scan.workflow.environment import ScanEnvironment
@@ -165,7 +166,11 @@ class ServiceRequests:
             raise start_errors.no_working_request_error(self._environment, origin, self._failures)
         if self.maker is not None and not requests:
             is_out_of_time = self.maker.is_out_of_time()
-            raise start_errors.no_operation_error(self._plan, self.login_advice, is_out_of_time=is_out_of_time)
+            unannounced = [] if self._has_announced_operations else self.maker.skipped_requests
+            left_out = describe_skipped(unannounced, self.maker.failing_requests, is_brief=True)
+            raise start_errors.no_operation_error(
+                self._plan, left_out, self.login_advice, is_out_of_time=is_out_of_time
+            )
 
     async def _discover_own_flows(self) -> list[NewRequests]:
         """Run each program twice, and return a set for each sequence and each program."""

@@ -44,15 +44,18 @@ def no_working_request_error(
     )
 
 
-def no_operation_error(plan: ScanPlan, login_advice: str | None, *, is_out_of_time: bool) -> ScanNotStarted:
-    """Return the error for an OpenAPI document of which no request could be made."""
+def no_operation_error(
+    plan: ScanPlan, left_out: Sequence[str], login_advice: str | None, *, is_out_of_time: bool
+) -> ScanNotStarted:
+    """Return the error for an OpenAPI document of which no request could be made. `left_out` has the reasons."""
     if is_out_of_time:
         message = "no operation of the OpenAPI document has worked before the time was up"
         return ScanNotStarted.because(StartProblem.NO_WORKING_REQUEST, message, hint="raise --max-duration")
+    message = "the OpenAPI document has no operation that the scan can and may send"
     hint = "name requests with --url" if plan.allow_writes else "name requests with --url, or add --allow-writes"
     return ScanNotStarted.because(
         StartProblem.NO_WORKING_REQUEST,
-        "the OpenAPI document has no operation that the scan can and may send",
+        f"{message}:{_listing(left_out)}" if left_out else message,
         hint=login_advice or hint,
     )
 

@@ -133,6 +133,13 @@ async def test_a_mistake_in_a_later_flow_of_the_user_keeps_the_scan_from_startin
             pass
 
 
+async def test_a_dry_run_without_a_working_operation_says_why(api: DocumentedApi) -> None:
+    api.add("GET /reports", lambda _: (404, {}))
+    with pytest.raises(ScanNotStarted, match=r"can and may send:\n.*GET /reports.*404"):
+        async with started(api, is_dry_run=True, operations=OperationOptions(included=("GET /reports",))):
+            pass
+
+
 async def test_a_shard_gets_all_requests_at_once(api: DocumentedApi) -> None:
     async with started(api, shard=Shard(1, 2)) as scan:
         assert scan.service.source is None
