@@ -505,7 +505,8 @@ def detect(file: Path, output_file: Path | None, notation: Notation) -> None:
 
     Writes `timestamp,value,anomaly_score`, one row for each reading, in the file's order. If the file has several
     series, a fourth column names them. No score depends on a later time, so the scores of a growing file do not change.
-    An incident raises one alarm, and another only if it gets clearly worse. `-` reads standard input.
+    The first 100 readings only teach it what is usual; for a shorter file, use `anomalies`. An incident raises one
+    alarm, and another only if it gets clearly worse. `-` reads standard input.
 
     \b
     Example:
