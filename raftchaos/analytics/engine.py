@@ -194,7 +194,9 @@ class AdvancedAnalyticsEngine:
             stored_since = self.analytics.present - retention_seconds(step)
             history_start = max(self.analytics.start_time, stored_since, series.end - _TREND_HISTORY_STEPS * step)
             series = history.prepare(metric, min(start, history_start), end, step, max_missing_share=1.0)
-        return partial(find_trend, series, metric, requested_periods(series, periods), start)
+        return partial(
+            find_trend, series, metric, requested_periods(series, periods), start, unit=describe(metric).unit
+        )
 
     def decompose(
         self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()

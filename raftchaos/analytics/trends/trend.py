@@ -110,7 +110,12 @@ class _Fit(NamedTuple):
 
 
 def find_trend(
-    series: Series, metric: str = "value", periods: Sequence[int] | None = None, start: float = -math.inf
+    series: Series,
+    metric: str = "value",
+    periods: Sequence[int] | None = None,
+    start: float = -math.inf,
+    *,
+    unit: str = "",
 ) -> Trend:
     """Return the trend of the current regime of a series, and the points at which the series changed.
 
@@ -129,6 +134,7 @@ def find_trend(
         metric: The name to use in the result.
         periods: The lengths of the seasons in steps. By default they are detected.
         start: Readings before this time serve only to estimate the seasons.
+        unit: The unit of the readings for the summary, if it is known.
     """
     if periods is None:
         series = _resample_sparse(series)
@@ -152,7 +158,7 @@ def find_trend(
         return _too_few_readings(metric, len(readings.values))
     is_seasonal = bool(prepared.periods)
     if np.ptp(readings.values) <= _ROUNDING_TOLERANCE * np.abs(readings.values).max():
-        summary = wording.constant(metric, float(readings.values[0]), is_seasonal=is_seasonal)
+        summary = wording.constant(metric, float(readings.values[0]), unit, is_seasonal=is_seasonal)
         return replace(
             _untested_trend(metric, "stable", 1.0, len(readings.values), summary), since=readings.times[0].item()
         )
@@ -168,6 +174,7 @@ def find_trend(
     if cleanup_points:  # The levels around other changes have been shifted, and were never observed.
         trend = replace(trend, change_points=cleanup_points)
     context = wording.Context(
+        unit=unit,
         seconds=window.end - float(readings.times[regime.start]),
         change=None if cleanup_points else _latest_change(readings, regime, trend.direction),
         cleanup_count=len(cleanup_points),

@@ -8,13 +8,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from raftchaos.analytics.forecasts.wording import cleanup_count, duration, reading_count
-from raftchaos.analytics.results.recorded_metrics import (
-    PER_MINUTE,
-    format_number,
-    format_quantity,
-    metric_label,
-    unit_of,
-)
+from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, format_number, format_quantity, metric_label
 from raftchaos.analytics.results.views import Trend
 
 _HOUR: Final = 3_600.0
@@ -48,6 +42,7 @@ class Outlier(NamedTuple):
 class Context:
     """The facts that a summary mentions beside the fields of its trend."""
 
+    unit: str
     seconds: float
     """The length of the current regime."""
     change: Change | None
@@ -68,10 +63,10 @@ def summary(trend: Trend, context: Context) -> str:
     metric = metric_label(trend.metric)
     elapsed = duration(context.seconds)
     change = context.change
-    if change is None or _quantity(trend.metric, change.before) == _quantity(trend.metric, change.after):
+    if change is None or _quantity(context.unit, change.before) == _quantity(context.unit, change.after):
         sentence = _direction(metric, trend, context)
     else:
-        levels = _from_to(trend.metric, change.before, change.after)
+        levels = _from_to(context.unit, change.before, change.after)
         if change.is_ongoing:
             sentence = f"{_direction(metric, trend, context)}; it has gone {levels} in the last {elapsed}"
         else:
@@ -81,11 +76,11 @@ def summary(trend: Trend, context: Context) -> str:
     return sentence + _outlier_note(trend, context)
 
 
-def constant(metric: str, value: float, *, is_seasonal: bool) -> str:
+def constant(metric: str, value: float, unit: str, *, is_seasonal: bool) -> str:
     """Describe a metric whose seasonally adjusted readings are all equal."""
     if is_seasonal:
-        return f"{metric_label(metric)} only follows its seasonal pattern, around {_quantity(metric, value)}"
-    return f"{metric_label(metric)} never changed: it is {_quantity(metric, value)}"
+        return f"{metric_label(metric)} only follows its seasonal pattern, around {_quantity(unit, value)}"
+    return f"{metric_label(metric)} never changed: it is {_quantity(unit, value)}"
 
 
 def too_few_readings(count: int, needed: int) -> str:
@@ -100,11 +95,13 @@ def _direction(subject: str, trend: Trend, context: Context) -> str:
         return f"it is too early to tell whether {subject} has a trend"
     confidence = f"{100 * min(trend.confidence, _MAX_CONFIDENCE):.4g} % sure"
     if trend.direction in ("increasing", "decreasing"):
-        unit, hours = next(
-            (unit, hours) for min_hours, unit, hours in _RATE_UNITS if context.seconds >= min_hours * _HOUR
+        period, hours = next(
+            (period, hours) for min_hours, period, hours in _RATE_UNITS if context.seconds >= min_hours * _HOUR
         )
-        change = _difference(trend.metric, abs(trend.rate_per_hour) * hours)
-        return f"{subject} is {trend.direction} by {change} {unit} ({confidence})"
+        change = _difference(context.unit, abs(trend.rate_per_hour) * hours)
+        if context.unit == PER_MINUTE:
+            period = f"every {period.split()[-1]}"  # "3 per minute an hour" is hard to read.
+        return f"{subject} is {trend.direction} by {change} {period} ({confidence})"
     if context.is_mostly_zero:
         return f"{subject} is {trend.direction}: no trend, and most of its readings are 0"
     comparison = "less" if trend.direction == "stable" else "more"
@@ -120,7 +117,7 @@ def _outlier_note(trend: Trend, context: Context) -> str:
         return ""
     latest = max(outliers)
     if latest.at == context.latest_reading_at:
-        return f"; the latest reading, {_quantity(trend.metric, latest.value)}, does not fit, and was left out"
+        return f"; the latest reading, {_quantity(context.unit, latest.value)}, does not fit, and was left out"
     changes = [change for change in trend.change_points if trend.since is None or change.at > trend.since]
     outages = [
         (begin, end)
@@ -130,26 +127,25 @@ def _outlier_note(trend: Trend, context: Context) -> str:
     ]
     if outages:
         begin, end = max(outages, key=lambda outage: abs(outage[0].after - outage[0].before))
-        return f"; it went {_from_to(trend.metric, begin.before, begin.after)} for {duration(end.at - begin.at)}"
+        return f"; it went {_from_to(context.unit, begin.before, begin.after)} for {duration(end.at - begin.at)}"
     subject = "1 reading is" if len(outliers) == 1 else f"{len(outliers)} readings are"
-    return f"; {subject} far from the rest, such as {_quantity(trend.metric, outliers[0].value)}"
+    return f"; {subject} far from the rest, such as {_quantity(context.unit, outliers[0].value)}"
 
 
-def _from_to(metric: str, before: float, after: float) -> str:
-    return f"from {_quantity(metric, before)} to {_quantity(metric, after)}"
+def _from_to(unit: str, before: float, after: float) -> str:
+    return f"from {_quantity(unit, before)} to {_quantity(unit, after)}"
 
 
-def _difference(metric: str, value: float) -> str:
+def _difference(unit: str, value: float) -> str:
     """Format a change of a metric. That of a share is in percentage points, of which there may be over 100 an hour."""
-    points_per_unit = {"%": 1, "ratio": 100}.get(unit_of(metric))
+    points_per_unit = {"%": 1, "ratio": 100}.get(unit)
     if points_per_unit is None:
-        return _quantity(metric, value, digits=3)
+        return _quantity(unit, value, digits=3)
     return f"{format_number(points_per_unit * value)} percentage points"
 
 
-def _quantity(metric: str, value: float, digits: int = 4) -> str:
-    """Format a value with its unit. A count, or a series from elsewhere, may have any scale, and gets `digits`."""
-    unit = unit_of(metric)
-    if unit != PER_MINUTE:
+def _quantity(unit: str, value: float, digits: int = 4) -> str:
+    """Format a value with its unit. A series without one may have any scale, and gets `digits`."""
+    if unit:
         return format_quantity(value, unit)
     return format_number(value) if abs(value) >= 10 ** (digits - 1) else f"{value:.{digits}g}"

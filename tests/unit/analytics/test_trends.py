@@ -49,7 +49,7 @@ def test_the_unit_of_a_rate_fits_the_time_span(step: float, phrase: str) -> None
 
 def test_a_recorded_metric_is_described_with_its_name_and_unit() -> None:
     errors = minutes(0.002 + 0.0026 * np.maximum(np.arange(60) - 39, 0))
-    assert find_trend(errors, "error_ratio").summary == (
+    assert find_trend(errors, "error_ratio", unit="ratio").summary == (
         "error rate is increasing by 0.26 percentage points a minute (99.99 % sure); "
         "it has gone from 0.2 % to 5.4 % in the last 21 min"
     )
@@ -150,6 +150,11 @@ def test_a_bump_on_one_day_is_neither_a_season_nor_a_trend(days: int, height: fl
     assert [trend.change_points[0].after, trend.change_points[1].before] == pytest.approx(
         [bump_level, bump_level], abs=4
     )
+
+
+def test_the_trend_of_a_count_names_its_unit() -> None:
+    trend = find_trend(minutes(100 + 0.5 * np.arange(200) + ar1(200, 0.0, 3) / 1000), "requests", unit="per minute")
+    assert trend.summary.startswith("request rate is increasing by 30 per minute every hour")
 
 
 @pytest.mark.parametrize(
@@ -292,7 +297,7 @@ def test_a_freed_leak_is_a_step_between_observed_values(noise: float, partway: l
     leak = np.minimum(40 + 2.4 * np.arange(27), 98.7)
     levels = np.r_[np.full(19, 40.0), leak, partway, np.full(minutes_since, 40.0)]
     memory = np.round(levels + noise * ar1(len(levels), 0.0, 1), 1)
-    trend = find_trend(minutes(memory), "memory_percent")
+    trend = find_trend(minutes(memory), "memory_percent", unit="%")
     assert trend.direction in ("stable", "unknown")
     quoted = re.match(r"memory usage went from ([\d.]+) % to ([\d.]+) %;", trend.summary)
     assert quoted is not None, trend.summary
