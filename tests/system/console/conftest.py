@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import subprocess
-import sys
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.support.console import running_console
 from tests.support.paths import CONSOLE_SOURCE
 from tests.support.processes.browser_driver import Browser, chromium
 from tests.support.processes.cluster_driver import Cluster, Shop
@@ -52,18 +53,5 @@ async def browser(tmp_path: Path) -> AsyncIterator[Browser]:
 @pytest.fixture
 def link() -> Iterator[Callable[[Cluster], str]]:
     """Return a function that starts `raftchaos console` for a cluster and returns its one-time link."""
-    started: list[subprocess.Popen[str]] = []
-
-    def start(cluster: Cluster) -> str:
-        peers = ",".join(f"127.0.0.1:{peer.api}" for peer in cluster.running())
-        command = [sys.executable, "-m", "raftchaos.cli.main", "console", "--no-browser", "--peer", peers]
-        process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        started.append(process)
-        assert process.stdout is not None
-        process.stdout.readline()
-        return process.stdout.readline().strip()
-
-    yield start
-    for process in started:
-        process.kill()
-        process.communicate(timeout=10)
+    with contextlib.ExitStack() as consoles:
+        yield lambda cluster: consoles.enter_context(running_console(cluster))

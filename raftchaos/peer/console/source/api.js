@@ -40,8 +40,9 @@ export async function request(path, { method = "GET", body, asText = false } = {
     const detail = error.name === "TimeoutError" ? "the peer did not respond in time" : "no peer responds";
     throw new ApiError(0, { detail, hint: lostHint });
   }
-  // `raftchaos console` responds with this code when it cannot reach any peer.
-  if (data?.code === "unreachable") throw new ApiError(0, { detail: "no peer responds", hint: lostHint });
+  // `raftchaos console` lists the peers that it has tried. Without them, a peer says that another node does not answer.
+  if (data?.code === "unreachable" && data.details?.peers)
+    throw new ApiError(0, { detail: "no peer responds", hint: lostHint });
   const isCurrentSession = headers.Authorization === authHeaders().Authorization;
   if (SIGNED_OUT_STATUSES.includes(response.status) && path !== "/session" && isCurrentSession)
     signedOutListener(new ApiError(401, SESSION_ENDED));

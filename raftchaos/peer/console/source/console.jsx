@@ -13,6 +13,7 @@ import { Overview } from "./overview.jsx";
 import { ActionButton, ApiMessage, ProblemAlert, RelativeTime } from "./components.jsx";
 import { Proxies } from "./proxies.jsx";
 import { describeSettled, LeftBehindBanner, UnconfirmedReverts, useReverts } from "./reverts.jsx";
+import { useRoute } from "./route.js";
 import { Schedules } from "./schedules.jsx";
 import { Services } from "./services.jsx";
 import {
@@ -63,25 +64,6 @@ async function loadSession() {
   return request("/session").catch((problem) => Promise.reject(linkProblem ?? problem));
 }
 
-/** Return the segments of the address after "#/". A malformed address leads to the overview. */
-function currentRoute() {
-  try {
-    return location.hash.replace(/^#\/?/, "").split("/").map(decodeURIComponent);
-  } catch {
-    return [""];
-  }
-}
-
-function useRoute() {
-  const [segments, setSegments] = useState(currentRoute);
-  useEffect(() => {
-    const onHashChange = () => setSegments(currentRoute());
-    addEventListener("hashchange", onHashChange);
-    return () => removeEventListener("hashchange", onHashChange);
-  }, []);
-  return segments;
-}
-
 /** The root component, which shows the sign-in page until there is a session. */
 function Console() {
   const [session, setSession] = useState(null);
@@ -114,21 +96,24 @@ function Console() {
 /** The layout around the current page. It also provides the Connectivity context. */
 function Shell({ onSignOut }) {
   const session = useContext(Session);
-  const [pageKey, ...detailSegments] = useRoute();
+  const { segments, visit } = useRoute();
+  const [pageKey, ...detailSegments] = segments;
   const [isStreamOpen, setStreamOpen] = useState(true);
-  const hasNavigated = useRef(false);
+  const headerRef = useRef(null);
+  useLayoutEffect(() => publishHeight(headerRef.current), []);
   const { data: status, problem, atMs } = useQuery("/status?otherNodes=false", { seconds: 3 });
   useEffect(() => subscribeToEvents(setStreamOpen), []);
   const [title, MainPage, DetailPage] = PAGES[Object.hasOwn(PAGES, pageKey) ? pageKey : ""];
   const Page = detailSegments.length && DetailPage ? DetailPage : MainPage;
   useLayoutEffect(() => {
     document.title = `${detailSegments.join("/") || title} · raftchaos`;
+  }, [segments]);
+  useLayoutEffect(() => {
     // The first page leaves the focus alone, so that screen readers start at the top.
-    if (hasNavigated.current) document.querySelector("main h1")?.focus();
-    hasNavigated.current = true;
+    if (visit > 0) document.querySelector("main h1")?.focus();
     scrollTo(0, 0);
     document.querySelector("nav [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
-  }, [pageKey, detailSegments.join("/")]);
+  }, [visit]);
   const reach = problem ? 0 : status?.stale ? PEER : MAJORITY;
   // Without a quorum, every fault is reverted when its lease expires.
   const lacksQuorum = status?.stale && !status.quorum.hasQuorum;
@@ -139,7 +124,7 @@ function Shell({ onSignOut }) {
       <a class="skip" href="#main" onClick={skipToMain}>
         Skip to the page
       </a>
-      <header class="top">
+      <header class="top" ref={headerRef}>
         <HaltButton userName={session.name} halted={status?.halted} />
         <a class="brand" href="#/">
           <img src="/console/icon.svg" alt="" width="22" height="22" />
@@ -170,7 +155,7 @@ function Shell({ onSignOut }) {
         <BrokenServicesBanner exceptTaskId={Page === Task && detailSegments.join("/")} />
       )}
       <main id="main" tabIndex={-1} class={reach < MAJORITY ? "past" : ""}>
-        <ErrorBoundary key={location.hash}>
+        <ErrorBoundary key={visit}>
           <Page name={detailSegments.join("/")} status={status} connectionProblem={problem} />
         </ErrorBoundary>
       </main>
@@ -187,6 +172,14 @@ function Shell({ onSignOut }) {
       </footer>
     </Connectivity.Provider>
   );
+}
+
+/** Keep the CSS variable `--header-height` up to date, until the returned function is called. */
+function publishHeight(header) {
+  const { style } = document.documentElement;
+  const observer = new ResizeObserver(() => style.setProperty("--header-height", `${header.offsetHeight}px`));
+  observer.observe(header);
+  return () => observer.disconnect();
 }
 
 /** Show the error of a page that has crashed. The rest of the console keeps working, above all the halt button. */

@@ -3,14 +3,15 @@ import { encodePath } from "./api.js";
 import { useQuery } from "./live.js";
 import { Card, Loading, ProblemAlert, RelativeTime, StateBadge, Table } from "./components.jsx";
 import {
-  camelCaseToWords,
   capitalize,
   formatCount,
+  formatDuration,
   formatMetric,
   formatNames,
   formatNumber,
   formatQuantity,
   formatRelativeTime,
+  parseMetric,
 } from "./format.js";
 import { InsightLine, objectiveOf } from "./warnings.jsx";
 
@@ -108,6 +109,21 @@ export const Insights = ({ node, labels }) => (
   </AnalyticsCard>
 );
 
+/** Say what was measured at the worst moment of an anomaly. Each kind of detector has its own fields of evidence. */
+function describeEvidence({ metric, evidence = {} }) {
+  const compare = (value, usual, unit) => `${formatQuantity(value, unit)}, usually ${formatQuantity(usual, unit)}`;
+  if ("milliseconds" in evidence) return compare(evidence.milliseconds, evidence.usualMilliseconds, "ms");
+  if ("share" in evidence) return compare(evidence.share, evidence.usualShare, "ratio");
+  if ("count" in evidence)
+    return compare(evidence.count / evidence.minutes, evidence.expected / evidence.minutes, "per minute");
+  if ("value" in evidence) return compare(evidence.value, evidence.usual);
+  if ("used" in evidence) {
+    const unit = parseMetric(metric).name.endsWith("_percent") ? "%" : "";
+    return `${formatQuantity(evidence.used, unit)}, with ${formatDuration(evidence.secondsLeft)} left`;
+  }
+  return evidence.lags ?? "–";
+}
+
 const anomalyColumns = (labels) => [
   ["Type", ({ type }) => capitalize(type.replaceAll("_", " "))],
   [
@@ -115,9 +131,9 @@ const anomalyColumns = (labels) => [
     ({ metric, affected }) =>
       formatNames((affected?.length ? affected : [metric]).map((name) => formatMetric(name, labels))),
   ],
+  ["At its worst", describeEvidence],
   ["Began", ({ openedAt }) => <RelativeTime ms={openedAt * 1000} />],
   ["Ended", ({ closedAt }) => (closedAt ? <RelativeTime ms={closedAt * 1000} /> : "not yet")],
-  ["Severity", ({ severity }) => `${severity.toFixed(2)} of 1`],
   ["Cause", ({ expected }) => (expected ? "injected fault" : <StateBadge state="bad">unexplained</StateBadge>)],
 ];
 
@@ -158,12 +174,39 @@ export const Anomalies = ({ node, objective, labels }) => (
   </AnalyticsCard>
 );
 
-const HEALTH_COLUMNS = [
-  ["Component", ({ component }) => capitalize(camelCaseToWords(component).replaceAll("_", " "))],
-  ["Points lost", ({ impact }) => formatNumber(-impact)],
+const formatShare = (share) => formatQuantity(share, "ratio");
+const formatFactor = (factor) => `${formatNumber(factor)} × the usual`;
+// The measurement of an objective is 1 during a breach, and at most 0.5 before it.
+const formatRisk = (risk) => (risk === 1 ? "breached" : risk > 0 ? "at risk" : "met");
+
+/** The components of the health score, as `[name for readers, function that formats the measurement]`. */
+const HEALTH_COMPONENTS = {
+  availability: ["answered requests", formatShare],
+  errors: ["error rate", formatShare],
+  latency: ["p95 latency", formatFactor],
+  slowdown: ["lasting rise in latency", formatFactor],
+  waiting: ["longest wait for a response", (seconds) => formatQuantity(seconds, "s")],
+  saturation: ["most used resource", formatShare],
+  anomalies: ["unexplained anomalies", (severity) => (severity > 0 ? "ongoing" : "none")],
+  revert: ["failed reverts", formatShare],
+  objective_errors: ["objectives for errors", formatRisk],
+  objective_latency: ["objectives for latency", formatRisk],
+  objective_saturation: ["objectives for saturation", formatRisk],
+  objective_traffic: ["objectives for traffic", formatRisk],
+};
+
+function componentName(component, { mostUsedResource }, labels) {
+  if (component === "saturation" && mostUsedResource) return formatMetric(mostUsedResource, labels);
+  return HEALTH_COMPONENTS[component][0];
+}
+
+const healthColumns = (health, labels) => [
+  ["Component", ({ component }) => capitalize(componentName(component, health, labels))],
+  ["Measured", ({ component, value }) => HEALTH_COMPONENTS[component][1](value)],
+  ["Points lost", ({ impact }) => formatNumber(Math.abs(impact))],
 ];
 
-export const Health = ({ node }) => (
+export const Health = ({ node, labels }) => (
   <AnalyticsCard name="health" node={node}>
     {({ health }) =>
       health?.score == null ? (
@@ -180,14 +223,16 @@ export const Health = ({ node }) => (
             </p>
           )}
           <Table
-            label="Components that lower the health"
-            columns={HEALTH_COLUMNS}
-            rows={health.factors.filter(({ impact }) => impact < 0)}
+            label="Components of the health"
+            columns={healthColumns(health, labels)}
+            rows={health.factors}
             rowKey={({ component }) => component}
-            emptyMessage="Nothing lowers the score."
           />
           {health.unmeasuredComponents.length > 0 && (
-            <p class="soft hint">Not measured: {health.unmeasuredComponents.join(", ")}.</p>
+            <p class="soft hint">
+              Not measured:{" "}
+              {health.unmeasuredComponents.map((component) => componentName(component, health, labels)).join(", ")}.
+            </p>
           )}
         </>
       )

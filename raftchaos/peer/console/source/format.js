@@ -37,12 +37,16 @@ export function formatQuantity(value, unit = "", format = unit ? formatMeasureme
   return unit === "per minute" ? `${format(value)}/min` : `${format(value)}\u00a0${unit}`.trim();
 }
 
+/** Split a recorded metric such as `errors{proxy="web"}` into `name`, `dimension` and `value`, if it has a label. */
+export const parseMetric = (metric) =>
+  metric.match(/^(?<name>\w+)\{(?<dimension>\w+)="(?<value>.*)"\}$/s)?.groups ?? { name: metric };
+
 /** Return the name of a metric for readers. `labels` is the field of that name from `/analytics/metrics`. */
 export function formatMetric(metric, labels = {}) {
   if (Object.hasOwn(labels, metric)) return labels[metric];
   // The API does not list the latencies of each endpoint.
-  const [, name, endpoint] = metric.match(/^(\w+)\{endpoint="(.*)"\}$/s) ?? [];
-  return name ? `${formatMetric(name, labels)} of ${endpoint}` : metric;
+  const { name, dimension, value } = parseMetric(metric);
+  return dimension === "endpoint" ? `${formatMetric(name, labels)} of ${value}` : metric;
 }
 
 /** Format a number with its noun, as "1 node" or "3 nodes". */
@@ -63,19 +67,21 @@ function durationText(seconds) {
   return formatCount(Math.round(minutes / 60 / 24), "day");
 }
 
-/** Format a time roughly and relative to now, as "2 min ago" or "in 3 h". */
+/**
+ * Format a time roughly and relative to now, as "2 min ago" or "in 3 h". As in the sentences of the API, the unit is the
+ * largest one of which there are two.
+ */
 export function formatRelativeTime(ms, now = Date.now()) {
   const seconds = Math.abs(now - ms) / 1000;
   if (seconds < 5) return "now";
   const units = [
-    [86_400, "day"],
+    [86_400, "days"],
     [3600, "h"],
     [60, "min"],
     [1, "s"],
   ];
-  const [unitSeconds, unit] = units.find(([unitSeconds]) => seconds >= unitSeconds);
-  const amount = Math.round(seconds / unitSeconds);
-  const distance = `${amount} ${unit === "day" && amount > 1 ? "days" : unit}`;
+  const [unitSeconds, unit] = units.find(([unitSeconds]) => seconds >= 2 * unitSeconds);
+  const distance = `${Math.round(seconds / unitSeconds)} ${unit}`;
   return ms < now ? `${distance} ago` : `in ${distance}`;
 }
 

@@ -3,7 +3,8 @@ import { useMemo, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { Chart, Legend } from "./chart.jsx";
 import { ApiMessage, Card, Loading, ProblemAlert } from "./components.jsx";
-import { formatDate, formatDuration, formatQuantity } from "./format.js";
+import { POLLED } from "./findings.jsx";
+import { formatDate, formatDuration, formatQuantity, parseMetric } from "./format.js";
 import { useQuery } from "./live.js";
 import { crossedLevel } from "./next-limits.jsx";
 
@@ -33,7 +34,7 @@ export function MetricCharts({ node, metric, insight, children }) {
       {/* The first insight shows that there are readings now, so the cards ask again. */}
       <div class="columns halves" key={`${node} ${metric} ${Boolean(insight)}`}>
         <Decomposition node={node} metric={metric} />
-        <Forecast node={node} metric={metric} horizonMinutes={horizonMinutes} />
+        <Forecast node={node} metric={metric} horizonMinutes={horizonMinutes} hasInsight={Boolean(insight)} />
       </div>
     </>
   );
@@ -56,17 +57,24 @@ function Trend({ node, metric }) {
   return data ? <p class="trend">{data.trend.summary}</p> : <Loading />;
 }
 
-export function Dropdown({ label, value, options, formatOption = String, onChange }) {
+/** A labelled list of choices. `groupOptions`, if given, turns the options into a Map from headings to options. */
+export function Dropdown({ label, value, options, formatOption = String, groupOptions, onChange }) {
   const shownOptions = !value || options.includes(value) ? options : [value, ...options];
+  const renderOption = (option) => (
+    <option key={option} value={option}>
+      {formatOption(option)}
+    </option>
+  );
+  const renderGroup = ([heading, members]) => (
+    <optgroup key={heading} label={heading}>
+      {members.map(renderOption)}
+    </optgroup>
+  );
   return (
     <label>
       {label}
       <select name={label.toLowerCase()} value={value} onChange={(event) => onChange(event.target.value)}>
-        {shownOptions.map((option) => (
-          <option key={option} value={option}>
-            {formatOption(option)}
-          </option>
-        ))}
+        {groupOptions ? [...groupOptions(shownOptions)].map(renderGroup) : shownOptions.map(renderOption)}
       </select>
     </label>
   );
@@ -76,7 +84,10 @@ const useDecomposition = (node, metric) =>
   useQuery(encodePath`/analytics/decompositions/${metric}?node=${node}`, EVERY_MINUTE);
 
 /** Name the proxy that the peer has chosen for a metric without a label. */
-const proxyNote = (metric, result) => result.metric !== metric && ` This is the worst proxy: ${result.metric}.`;
+function proxyNote(metric, result) {
+  const { dimension, value } = parseMetric(result.metric);
+  return result.metric !== metric && dimension === "proxy" && ` This is the worst proxy: ${value}.`;
+}
 
 function Decomposition({ node, metric }) {
   const { data, problem } = useDecomposition(node, metric);
@@ -148,9 +159,10 @@ const Outlook = ({ insight }) => (
 );
 
 /** The sentence, the path and the limit all come from one response, so they cannot disagree. */
-function Forecast({ node, metric, horizonMinutes }) {
+function Forecast({ node, metric, horizonMinutes, hasInsight }) {
   const forecastPath = encodePath`/analytics/forecasts/${metric}?node=${node}&horizon=${horizonMinutes}`;
-  const { data, problem } = useQuery(forecastPath, EVERY_MINUTE);
+  // The path of an insight needs no fit. The peer words its time for each response, so polling counts it down.
+  const { data, problem } = useQuery(forecastPath, hasInsight ? POLLED : EVERY_MINUTE);
   const history = useDecomposition(node, metric).data?.decomposition;
   const [cursorIndex, setCursorIndex] = useState(null);
   const insight = data?.forecast.insight;

@@ -3,7 +3,7 @@ import { useEffect, useMemo, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { Chart, Legend } from "./chart.jsx";
 import { Card } from "./components.jsx";
-import { formatQuantity, toneOf } from "./format.js";
+import { capitalize, formatQuantity, toneOf } from "./format.js";
 import { requestFromNodes } from "./peers.js";
 import { chartsAddress } from "./warnings.jsx";
 
@@ -25,8 +25,7 @@ const FUTURE_FACTOR = 2;
 const FUTURE_POINTS = 60;
 
 /** The card of the first page. The peer words each time for the moment of its response, so polling counts it down. */
-export function NextLimits({ status: { nextLimits = [] } }) {
-  if (!nextLimits.length) return null;
+export function NextLimits({ status: { nextLimits = [], nextLimitsNote } }) {
   return (
     <Card title="Next to run out" class="next-limits">
       <ol>
@@ -40,6 +39,7 @@ export function NextLimits({ status: { nextLimits = [] } }) {
           </li>
         ))}
       </ol>
+      {nextLimitsNote && <p class="soft note">{capitalize(nextLimitsNote)}.</p>}
     </Card>
   );
 }

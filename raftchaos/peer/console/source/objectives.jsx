@@ -1,12 +1,13 @@
 // The objectives page: all objectives of the cluster, the series of one of them, and the charts of one series.
-import { useRef, useState } from "preact/hooks";
+import { useRef } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { ApiMessage, Card, Loading, PageTitle, StateBadge, Table } from "./components.jsx";
 import { Anomalies, InsightBadge, POLLED, formatLimit, formatTimeToLimit } from "./findings.jsx";
 import { formatQuantity } from "./format.js";
 import { useQuery } from "./live.js";
 import { Dropdown, MetricCharts } from "./metric-charts.jsx";
-import { UNKNOWN_REASONS, describeUnknown, objectiveOf } from "./warnings.jsx";
+import { replaceAddress } from "./route.js";
+import { LastWarning, UNKNOWN_REASONS, describeUnknown, objectiveOf } from "./warnings.jsx";
 
 // An objective may have hundreds of series. The table has the most urgent ones, and the dropdown has all.
 const MAX_LISTED_SERIES = 10;
@@ -38,7 +39,12 @@ export function Objectives({ name }) {
         )}
       </Card>
       {chosen && (
-        <Objective key={name} name={chosen} linkedSeries={name} query={definitions.get(chosen)?.source.query} />
+        <Objective
+          key={chosen}
+          name={chosen}
+          chosenSeries={name === chosen ? "" : name}
+          query={definitions.get(chosen)?.source.query}
+        />
       )}
     </>
   );
@@ -51,7 +57,8 @@ function useFirstKnown(value) {
   return first.current;
 }
 
-const objectiveLink = (name) => <a href={encodePath`#/objectives/${name}`}>{name}</a>;
+const objectiveAddress = (name) => encodePath`#/objectives/${name}`;
+const objectiveLink = (name) => <a href={objectiveAddress(name)}>{name}</a>;
 
 const objectiveColumns = (definitions) => [
   ["Objective", ({ name }) => objectiveLink(name)],
@@ -69,7 +76,9 @@ function ObjectiveStatus({ summary }) {
   const showsWorst = summary.worst && (summary.warningCount > 0 || !unknown);
   return (
     <>
-      {showsWorst && <InsightBadge insight={summary.worst} />} {unknown && <Unknown reason={unknown} />}
+      {showsWorst && <InsightBadge insight={summary.worst} />}
+      {summary.lastWarning && <StateBadge state="bad">had a warning</StateBadge>}{" "}
+      {unknown && <Unknown reason={unknown} />}
     </>
   );
 }
@@ -80,23 +89,22 @@ const Unknown = ({ reason }) => (
   </>
 );
 
-const SERIES_COLUMNS = [
+const seriesColumns = (nowMs) => [
   ["Series", ({ metric }) => objectiveLink(metric)],
   [
     "Status",
     ({ insight, missing }) =>
       insight ? <InsightBadge insight={insight} /> : <Unknown reason={UNKNOWN_REASONS[missing]} />,
   ],
-  ["Time to the limit", ({ insight }) => (insight ? formatTimeToLimit(insight, Date.now()) : "–")],
+  ["Time to the limit", ({ insight }) => (insight ? formatTimeToLimit(insight, nowMs) : "–")],
   ["Observed", ({ current }) => formatQuantity(current)],
   ["Limit", ({ insight }) => (insight ? formatLimit(insight) : "–")],
   ["Trend per hour", ({ trendPerHour }) => formatQuantity(trendPerHour)],
-  ["Anomaly", ({ anomalySeverity }) => (anomalySeverity ? `${anomalySeverity.toFixed(2)} of 1` : "–")],
+  ["Anomaly", ({ anomalySeverity }) => (anomalySeverity ? <StateBadge state="bad">unexplained</StateBadge> : "–")],
 ];
 
-function Objective({ name, linkedSeries, query }) {
+function Objective({ name, chosenSeries, query }) {
   const { data, problem } = useQuery(encodePath`/analytics/objectives/${name}`, POLLED);
-  const [chosenSeries, setSeries] = useState(linkedSeries === name ? "" : linkedSeries);
   const allSeries = data?.analysis.series ?? [];
   const mostUrgent = useFirstKnown(allSeries[0]?.insight?.metric);
   if (!data || problem)
@@ -106,14 +114,18 @@ function Objective({ name, linkedSeries, query }) {
       </Card>
     );
   const { leftOut } = data.analysis;
+  const lastWarnings = allSeries.filter((series) => series.lastWarning).slice(0, MAX_LISTED_SERIES);
   const metric = chosenSeries || (mostUrgent ?? allSeries[0]?.metric);
   const insight = allSeries.find((series) => series.metric === metric)?.insight;
   return (
     <>
       <Card title={name} class="objectives" aside={<code>{query}</code>}>
+        {lastWarnings.map((series) => (
+          <LastWarning key={series.metric} summary={series.lastWarning} />
+        ))}
         <Table
           label={`Series of ${name}`}
-          columns={SERIES_COLUMNS}
+          columns={seriesColumns(data.nowMs)}
           rows={allSeries.slice(0, MAX_LISTED_SERIES)}
           rowKey={(series) => series.metric}
           emptyMessage="No readings yet."
@@ -135,7 +147,7 @@ function Objective({ name, linkedSeries, query }) {
             label="Series"
             value={metric}
             options={allSeries.map((series) => series.metric)}
-            onChange={setSeries}
+            onChange={(series) => replaceAddress(objectiveAddress(series))}
           />
         </MetricCharts>
       )}

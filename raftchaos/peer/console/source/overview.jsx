@@ -1,6 +1,6 @@
-// The overview page: whether it is safe to start an experiment, followed by the warnings, what will run out next,
-// the nodes, and running, scheduled and recent experiments.
-import { useContext } from "preact/hooks";
+// The overview page: whether it is safe to start an experiment, followed by the running experiments, the nodes, the
+// warnings, what will run out next, and scheduled and recent experiments.
+import { useContext, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { Connectivity, useQuery } from "./live.js";
 import { Card, Loading, OutcomeBadge, RelativeTime } from "./components.jsx";
@@ -27,23 +27,21 @@ export function Overview({ status, connectionProblem }) {
   return (
     <>
       <SafetySummary status={status} clusterStatus={clusterStatus} nodes={cluster?.nodes} isUnknown={isUnknown} />
-      {clusterStatus && !isUnknown && <Warnings status={clusterStatus} />}
       {running.map((task) => (
         <RunningTask key={task.id} task={task} />
       ))}
+      <Card title="Nodes" aside={<a href="#/nodes">All nodes</a>}>
+        {cluster ? <Zones nodes={cluster.nodes} status={clusterStatus} /> : <Loading problem={nodesProblem} />}
+      </Card>
+      {clusterStatus && !isUnknown && <Warnings status={clusterStatus} />}
       {clusterStatus && !isUnknown && <NextLimits status={clusterStatus} />}
-      <div class="columns even">
-        <Card title="Nodes" aside={<a href="#/nodes">All nodes</a>}>
-          {cluster ? <Zones nodes={cluster.nodes} status={clusterStatus} /> : <Loading problem={nodesProblem} />}
-        </Card>
-        <Card title="Scheduled" aside={<a href="#/schedules">All schedules</a>}>
-          {scheduleList ? (
-            <UpcomingSchedules schedules={scheduleList.schedules} />
-          ) : (
-            <Loading problem={schedulesProblem} />
-          )}
-        </Card>
-      </div>
+      <Card title="Scheduled" aside={<a href="#/schedules">All schedules</a>}>
+        {scheduleList ? (
+          <UpcomingSchedules schedules={scheduleList.schedules} />
+        ) : (
+          <Loading problem={schedulesProblem} />
+        )}
+      </Card>
       <Card title="Latest experiments" aside={<a href="#/tasks">All experiments</a>}>
         {taskList ? (
           <TaskTable tasks={ended} emptyMessage={running.length ? "None has ended yet." : <FirstExperimentHint />} />
@@ -88,11 +86,7 @@ function SafetySummary({ status, clusterStatus, nodes, isUnknown }) {
         {!unsafeReasons.length && clusterStatus.nodesWithoutForecasts?.length > 0 && (
           <p>There are no forecasts yet for {formatNames(clusterStatus.nodesWithoutForecasts)}.</p>
         )}
-        <ul>
-          {unsafeReasons.slice(1).map((reason) => (
-            <li key={reason}>{capitalize(reason)}</li>
-          ))}
-        </ul>
+        {unsafeReasons.length > 1 && <FurtherReasons reasons={unsafeReasons.slice(1)} />}
       </div>
       {isOperator && (
         <a class={`button ${unsafeReasons.length ? "" : "primary"}`} href="#/new">
@@ -128,6 +122,24 @@ function SafetySummary({ status, clusterStatus, nodes, isUnknown }) {
         </div>
       </dl>
     </section>
+  );
+}
+
+// This is the width up to which console.css has its layout for phones.
+const NARROW_SCREEN = "(max-width: 760px)";
+
+/** The reasons after the first. On a phone they start collapsed, or they would push the nodes off the first screen. */
+function FurtherReasons({ reasons }) {
+  const [isOpen, setOpen] = useState(() => !matchMedia(NARROW_SCREEN).matches);
+  return (
+    <details open={isOpen} onToggle={(event) => setOpen(event.target.open)}>
+      <summary>{formatCount(reasons.length, "more reason")}</summary>
+      <ul>
+        {reasons.map((reason) => (
+          <li key={reason}>{capitalize(reason)}</li>
+        ))}
+      </ul>
+    </details>
   );
 }
 
@@ -195,7 +207,7 @@ function Zones({ nodes, status }) {
   );
 }
 
-const TONES_BY_URGENCY = ["good", "calm", "live", "doubt", "bad"];
+const TONES_BY_URGENCY = ["good", "calm", "live", "doubt", "bad", "down"];
 
 /** Return the tone, the description and the health score for the tile of a node. */
 function describeNode(node, status) {
@@ -214,7 +226,7 @@ function describeNode(node, status) {
   let tone = score == null ? "calm" : score < MIN_GOOD_SCORE ? "doubt" : "good";
   if (node.liveRuns.length) tone = "live";
   if (warnings.length) tone = toneOf(warnings[0].status);
-  if (state !== "active") tone = "bad";
+  if (state !== "active") tone = "down";
   return { tone, description: remarks.filter(Boolean).join(", "), score };
 }
 

@@ -51,6 +51,13 @@ export const InsightLine = ({ insight: { status, summary, recommendation }, node
   </details>
 );
 
+/** The warning that a series had when its state became unknown. Its times count from that moment. */
+export const LastWarning = ({ summary, children }) => (
+  <p class="insight bad last-warning">
+    <strong>The last warning before the readings stopped:</strong> “{summary}” {children}
+  </p>
+);
+
 /** Return lists of similar warnings, so that a problem that many nodes share cannot hide that of a single node. */
 function groupWarnings(warnings) {
   if (warnings.length <= MAX_SEPARATE_WARNINGS) return warnings.map((warning) => [warning]);
@@ -77,6 +84,14 @@ export function Warnings({ status: { warnings = [], uncheckedNodes = [], objecti
           <a href={chartsAddress(warning.node, warning)}>Show the charts</a>
         </InsightLine>
       ))}
+      {objectives
+        .filter(({ lastWarning }) => lastWarning)
+        .slice(0, MAX_SEPARATE_WARNINGS)
+        .map(({ name, lastWarning }) => (
+          <LastWarning key={name} summary={lastWarning}>
+            <a href={encodePath`#/objectives/${name}`}>Show the objective</a>
+          </LastWarning>
+        ))}
       {[...Map.groupBy(uncheckedNodes, ({ cause }) => cause)].map(([cause, nodes]) => (
         <p key={cause} class="insight doubt">
           The warnings of {nodeNames(nodes)} are unknown: {UNCHECKED_CAUSES[cause]}.
