@@ -79,6 +79,16 @@ def test_voters_that_cannot_prove_their_move_meet_and_wait_for_one_confirmation(
     hosts.until(lambda: hosts.cluster.leader() is not None)
 
 
+def test_voters_that_moved_before_residences_were_recorded_are_not_taken_for_copies(hosts: Hosts) -> None:
+    moved = move_all(hosts, is_same_mount=True)
+    hosts.until(lambda: all(is_registered(hosts, machine) for machine in moved))
+    hosts.advance(SETTLE_SECONDS)
+    for machine in moved:
+        (machine.folder / "residence.msgpack").unlink()
+        machine.kill_main()
+    hosts.until(lambda: hosts.cluster.leader() is not None)
+
+
 def test_a_confirmation_gives_no_vote_to_a_voter_that_has_lost_data(hosts: Hosts) -> None:
     outdated = hosts.cluster.clone_machine(hosts["n3"])
     hosts["n3"].kill_main()

@@ -55,7 +55,13 @@ class PeerReplica(Replica):
         config = self.config
         current = self._unrecorded_residence = residence.current_residence(config.data_dir, config.advertise)
         address_in_log = self.node.state.configuration.members.get(self.name, config.advertise)
-        previous = residence.read_residence(config.data_dir) or Residence(address_in_log)
+        previous = residence.read_residence(config.data_dir)
+        if previous is None:
+            previous = Residence(address_in_log)
+            if previous.address != current.address:
+                # Only this start may go by the registry. The next could find a registration that nobody has confirmed.
+                residence.write_residence(config.data_dir, previous)
+                self.on_applied(self._accept_earlier_move)
         self.has_lost_address = current.has_lost_address_of(previous)
         if self.has_lost_address:
             change = f"its host no longer has the address {current.address}"
@@ -67,6 +73,15 @@ class PeerReplica(Replica):
             case Move.PROVEN:
                 LOGGER.info("%s runs from the same data directory as before, but %s", self.name, change)
         self._record_residence()
+
+    def _accept_earlier_move(self) -> None:
+        """Vote if the replayed log shows that the previous start, which recorded no residence, had this address too.
+
+        Releases before 0.5.0 recorded a new address only in the registry.
+        """
+        previous_start = RegisteredProcess(self.config.previous_registration, self.config.advertise)
+        if self.node.recovery.is_move_unconfirmed and self.registered_process(self.name) == previous_start:
+            self.node.confirm_move("it already had its address before this start")
 
     def _record_residence(self) -> None:
         if self._unrecorded_residence is not None and not self.recovering:

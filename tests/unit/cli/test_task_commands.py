@@ -260,6 +260,18 @@ async def test_waiting_for_a_schedule_is_refused_with_a_hint_to_trigger_it(
     assert list(served.peers[0].state.schedules) == ["slow-payments"]
 
 
+async def test_the_service_of_a_schedule_can_be_called_repaired(
+    served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path
+) -> None:
+    file = tmp_path / "nightly.yaml"
+    probe = "{name: watch, type: service, parameters: {service: shop}}"
+    file.write_text(f"{LATENCY_EXPERIMENT}  schedule: 0 2 * * *\n  steadyState: [{probe}]\n")
+    for options in ((), ("--repaired", "shop")):
+        result = await ask("run", str(file), *options)
+        assert result.code == 0, result.err
+    assert served.peers[0].state.schedules["slow-payments"].orchestration.repaired_services == ()
+
+
 async def test_a_file_of_scenarios_alone_runs_nothing(ask: AsyncCliRunner, tmp_path: Path) -> None:
     file = tmp_path / "scenarios.yaml"
     file.write_text(

@@ -97,10 +97,10 @@ class DataLossRecovery:
             state.journal.recovering = True
             self._begin(evidence)
 
-    def confirm_move(self) -> None:
-        """Vote again, on an operator's word that this peer is no copy. A known loss of data still prevents that."""
+    def confirm_move(self, evidence: str) -> None:
+        """Vote again, on the `evidence` that this peer is no copy. A known loss of data still prevents that."""
         if self.is_move_unconfirmed:
-            logger.warning("%s votes again, because a user has confirmed that it has moved", self._state.name)
+            logger.warning("%s votes again, because %s", self._state.name, evidence)
             self._end()
 
     # Detecting a loss of data. `storage.hard_state` detects a copied data directory, but the rollback of a whole disk

@@ -246,9 +246,9 @@ class RaftNode:
         self.recovery.report_data_loss(evidence)
         self._handle_role_change()
 
-    def confirm_move(self) -> None:
+    def confirm_move(self, evidence: str = "a user has confirmed that it has moved") -> None:
         """Vote again if only a new address has prevented that; see `DataLossRecovery.confirm_move`."""
-        self.recovery.confirm_move()
+        self.recovery.confirm_move(evidence)
         self.election_timer.expire_if_only_voter()
 
     # A full disk
