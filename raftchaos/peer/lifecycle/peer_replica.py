@@ -62,6 +62,7 @@ class PeerReplica(Replica):
                 # Only this start may go by the registry. The next could find a registration that nobody has confirmed.
                 residence.write_residence(config.data_dir, previous)
                 self.on_applied(self._accept_earlier_move)
+                self.on_change(self._accept_earlier_move)  # After a snapshot, there may be nothing to apply.
         self.has_lost_address = current.has_lost_address_of(previous)
         if self.has_lost_address:
             change = f"its host no longer has the address {current.address}"
