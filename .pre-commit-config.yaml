@@ -21,7 +21,7 @@ repos:
         pass_filenames: false
       - id: import-rules
         name: import rules
-        entry: .venv/bin/lint-imports --config setup.cfg
+        entry: .venv/bin/lint-imports setup.cfg
         language: system
         files: ^(raftchaos/|cli/|setup\.cfg$)
         pass_filenames: false

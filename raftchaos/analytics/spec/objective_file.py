@@ -19,9 +19,9 @@ from raftchaos.common.schema.errors import Origin, Problems
 from raftchaos.common.schema.validator import parse_model
 from raftchaos.common.schema.values import Name
 from raftchaos.common.schema.violations import InvalidValue, Violation
-from raftchaos.common.schema.yaml_loader import read_yaml, validate_with_typed_text
 from raftchaos.probes.catalog.base import FilePath, ProbeHeaders, SecretReference, Text, Url
 from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters, QueryValue
+lazy from raftchaos.common.schema.yaml_loader import read_yaml, validate_with_typed_text
 
 _NOT_RECORDED: Final = Constraint(
     lambda name: not is_recorded(name), "another name, since each peer records a metric of this one"

@@ -255,7 +255,7 @@ class FakePeer:
         return self.machine.state_hash()
 
     def status(self) -> ReplicaStatus:
-        voters = self._log.nodes
+        voters = self._log.nodes[:3]  # As in a cluster with the default settings, further nodes are observers.
         reachable = voters if self.quorum else (self._name,)
         missing = 0 if self.quorum else len(voters) // 2
         return ReplicaStatus(

@@ -7,7 +7,6 @@ import math
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 
-import aiohttp
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
@@ -16,6 +15,7 @@ from raftchaos.analytics.analyst.protocol import HISTORY_STEP, RECENT_STEPS, Obj
 from raftchaos.analytics.results.collection import CollectionStatus, LeftOutSeries, QueryProblemKind
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.common import limits
+from raftchaos.common.network.http_client import http_session
 from raftchaos.peer.objectives import problems
 from raftchaos.peer.objectives.query_check import check_query
 from raftchaos.peer.objectives.reader import ObjectiveReader
@@ -152,7 +152,7 @@ async def test_trouble_of_the_server_is_not_blamed_on_the_query(
     range_requests = []
 
     async def gateway(request: web.BaseRequest) -> web.Response:
-        async with aiohttp.request("GET", server.url + request.raw_path) as response:
+        async with http_session() as session, session.get(server.url + request.raw_path) as response:
             body = await response.json()
         if not request.path.endswith("query_range"):
             return web.json_response(body)

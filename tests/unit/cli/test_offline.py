@@ -121,7 +121,7 @@ def test_all_problems_of_all_files_at_once(raftchaos, tmp_path: Path) -> None:  
     [
         (b"", "empty"),
         (b"\xff\xfe\x00", "UTF-8"),
-        (b"{{{", "YAML"),
+        (b"{{{", "a { that is not closed"),
         (b"kind: Nothing", "ChaosOrchestration"),
         (b"- 1\n- 2\n", "mapping"),
     ],
