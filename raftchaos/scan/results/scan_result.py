@@ -332,6 +332,8 @@ class SkippedRequest(Record, frozen=True):
     request: Text
     cause: Text | None = None
     """The operation that it needs, if it is left out only because that one fails."""
+    broken_reference: Text | None = None
+    """The `$ref` that its request needs, and that points to nothing in the document."""
 
 
 class DocumentedOperation(Record, frozen=True):
@@ -343,6 +345,8 @@ class DocumentedOperation(Record, frozen=True):
     """The reason why no request of the scan stands for it, or None if one does."""
     cause: Text | None = None
     """The operation that it needs, if it is left out only because that one fails."""
+    broken_reference: Text | None = None
+    """The `$ref` that its request needs, and that points to nothing in the document."""
 
 
 class NeededRestart(Record, frozen=True, kw_only=True):

@@ -221,9 +221,16 @@ def describe_skipped(
     skipped: Iterable[SkippedRequest], failing: Sequence[ScannedRequest], *, is_brief: bool = False
 ) -> list[str]:
     """Return a line for each cause for which requests were left out. A brief one shortens long lists."""
-    return describe_left_out(
-        skipped, lambda entry: explain_gap(entry.reason, entry.request, failing), is_brief=is_brief
-    )
+    return describe_left_out(skipped, lambda entry: _explain_skipped(entry, failing), is_brief=is_brief)
+
+
+def _explain_skipped(entry: SkippedRequest, failing: Sequence[ScannedRequest]) -> str:
+    if entry.broken_reference is None:
+        return explain_gap(entry.reason, entry.request, failing)
+    reference = without_backticks(entry.broken_reference)
+    if reference.startswith("#"):
+        return f'its $ref "{reference}" points to nothing in the OpenAPI document. Correct that reference'
+    return f'its $ref "{reference}" points to another file, which the scan does not read. Bundle the document'
 
 
 def explain(code: str, explanation: str, request: str, result: ScanResult) -> str:
@@ -300,7 +307,7 @@ def describe_gaps(result: ScanResult) -> tuple[str, ...]:
         sentences.append(f"{_count_by_kind(sites)}, namely {_describe_sites(sites)}: {explanation}.")
     # A refusal has its own sentence, which names the dropped requests.
     operations = [
-        SkippedRequest(operation.gap, operation.name, operation.cause)
+        SkippedRequest(operation.gap, operation.name, operation.cause, operation.broken_reference)
         for operation in result.operations
         if operation.gap is not None and operation.gap not in (Gap.EXCLUDED, Gap.REQUEST_REJECTED)
     ]

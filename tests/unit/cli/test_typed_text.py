@@ -105,3 +105,22 @@ def test_openapi_is_yaml_1_2_with_aliases(encoding: str) -> None:
 def test_a_bad_openapi_document_is_refused_with_the_cause(text: str, message: str) -> None:
     with pytest.raises(UsageError, match=message):
         parse_document(OPENAPI + text, "a.yaml")
+
+
+@pytest.mark.parametrize(
+    ("text", "key"),
+    [
+        ("openapi: 3.1.0\npaths:\n  /a: {get: {}}\n  '/a': {post: {}}", "/a"),
+        ('{"openapi": "3.1.0",\n"paths": {\n"/a": {"get": {}},\n"\\/a": {"post": {}}}}', "/a"),
+        ("openapi: 3.1.0\npaths:\n  <<: {/a: {get: {}}}\n  <<: {/a: {post: {}}}", "/a"),
+        ("openapi: 3.1.0\npaths: {/a: {get: {responses: {\n  200: {description: a},\n  '200': {}}}}}", "200"),
+    ],
+    ids=["YAML", "JSON", "merge keys", "status"],
+)
+def test_a_key_with_two_values_is_refused_with_both_lines(text: str, key: str) -> None:
+    with pytest.raises(UsageError, match=rf"api:4: found the key .{key}. again \(as in line 3\)"):
+        parse_document(text, "api")
+
+
+def test_a_key_may_be_repeated_with_the_same_value() -> None:
+    assert parse_document(OPENAPI + "a: {b: [1], b: [1]}", "a.yaml").content["a"] == {"b": [1]}

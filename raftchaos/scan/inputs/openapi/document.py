@@ -40,6 +40,11 @@ Json = Mapping[str, Any]
 class UnusableDefinitionError(Exception):
     """The document does not say enough to build a request for an operation."""
 
+    def __init__(self, broken_reference: str | None = None) -> None:
+        super().__init__(broken_reference)
+        self.broken_reference = None if broken_reference is None else broken_reference[:_MAX_LABEL_LENGTH]
+        """The `$ref` that points to nothing in the document, if that is the cause."""
+
 
 @dataclass(frozen=True)
 class OperationOptions:
@@ -276,12 +281,12 @@ class Document:
     def node_at(self, reference: str) -> Json:
         """Return the object at a reference such as `#/components/schemas/Order`. Raises `UnusableDefinitionError`."""
         if not reference.startswith("#/"):
-            raise UnusableDefinitionError
+            raise UnusableDefinitionError(reference)
         target: Any = self.content
         for key in pointer_tokens(unquote(reference)):
             children = {str(index): child for index, child in enumerate(as_list(target))} or as_mapping(target)
             if key not in children:
-                raise UnusableDefinitionError
+                raise UnusableDefinitionError(reference)
             target = children[key]
         return as_mapping(target)
 

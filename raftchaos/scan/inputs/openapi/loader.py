@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import yaml
 
+from raftchaos.common.schema.errors import quote_name
 from raftchaos.common.schema.syntax import TextSyntaxError, parse_events, resolve_scalar
 
 MAX_DEPTH: Final = 100
@@ -30,6 +31,12 @@ class _Unquoted(str):
     """A scalar whose type is not yet decided."""
 
     __slots__ = ()
+
+
+class _Entry(NamedTuple):
+    value: Any
+    line: int
+    """The line of its key."""
 
 
 class _Node(NamedTuple):
@@ -66,11 +73,13 @@ class _Composer:
         else:
             _check_depth(event, depth + 1)
             children = []
+            lines = []
             while not isinstance(child_event := next(self._events), yaml.CollectionEndEvent):
                 children.append(self.compose(child_event, depth + 1))
+                lines.append(child_event.start_mark.line + 1)
             values = [child.value for child in children]
             node = _Node(
-                values if isinstance(event, yaml.SequenceStartEvent) else _mapping(values, event),
+                values if isinstance(event, yaml.SequenceStartEvent) else _mapping(values, lines, event),
                 size=2 + sum(child.size for child in children),
                 height=1 + max((child.height for child in children), default=0),
             )
@@ -98,19 +107,31 @@ def _check_depth(event: Any, depth: int) -> None:
         )
 
 
-def _mapping(keys_and_values: list[Any], start: Any) -> dict[str, Any]:
-    merged: dict[str, Any] = {}
-    own: dict[str, Any] = {}
-    for key, value in zip(keys_and_values[::2], keys_and_values[1::2], strict=True):
+def _mapping(keys_and_values: list[Any], lines: list[int], start: Any) -> dict[str, Any]:
+    """Return a mapping whose own keys override the merged ones. `lines` has the line of each key and value."""
+    merged: dict[str, _Entry] = {}
+    own: dict[str, _Entry] = {}
+    for key, value, line in zip(keys_and_values[::2], keys_and_values[1::2], lines[::2], strict=True):
         if not isinstance(key, str):
             found = "a mapping with a list or a mapping as a key"
             raise TextSyntaxError(start.start_mark.line + 1, found, "text; a value that begins with { needs quotes")
         if key == "<<" and isinstance(key, _Unquoted):
+            inherited: dict[str, Any] = {}
             for source in reversed(value if isinstance(value, list) else [value]):
-                merged.update(source if isinstance(source, dict) else {})
+                inherited.update(source if isinstance(source, dict) else {})
+            for name, inherited_value in inherited.items():
+                _add_entry(merged, name, _Entry(inherited_value, line))
         else:
-            own[str(key)] = value
-    return merged | own
+            _add_entry(own, str(key), _Entry(value, line))
+    return {key: entry.value for key, entry in (merged | own).items()}
+
+
+def _add_entry(entries: dict[str, _Entry], key: str, entry: _Entry) -> None:
+    """Add an entry, or refuse it if it would replace another value. An exact repetition loses nothing."""
+    first = entries.setdefault(key, entry)
+    if first is not entry and first.value != entry.value:
+        found = f"the key {quote_name(key)} again (as in line {first.line})"
+        raise TextSyntaxError(entry.line, found, "each key once; join the two definitions")
 
 
 def _resolve(value: Any, declared_type: str | None) -> Any:

@@ -75,6 +75,8 @@ class Failure(NamedTuple):
     reply: Reply | None = None
     cause: Operation | None = None
     """The operation that this one needs, if this one has failed only because that one has."""
+    broken_reference: str | None = None
+    """The `$ref` that its request needs, and that points to nothing in the document."""
 
     @classmethod
     def of_repetition(cls, reply: Reply | None) -> Failure:
@@ -196,7 +198,9 @@ class Attempts:
                 break
             try:
                 draft = build_draft(self._document, goal.operation, goal.purpose, suffix, choices)
-            except UnusableDefinitionError:
+            except UnusableDefinitionError as error:
+                if error.broken_reference is not None:
+                    return failure or Failure(Gap.CANNOT_BUILD, broken_reference=error.broken_reference)
                 break
             references = [leaf for leaf in draft.leaves() if isinstance(leaf, Reference)]
             values = await resolve(goal, references)

@@ -36,7 +36,9 @@ def scanned_operations(
             operations.append(DocumentedOperation(operation.name, operation.writes, Gap.REQUEST_REJECTED))
         elif operation in selected:
             entry = reasons.get(operation.name, SkippedRequest(Gap.REQUEST_FAILS, operation.name))
-            operations.append(DocumentedOperation(operation.name, operation.writes, entry.reason, entry.cause))
+            operations.append(
+                DocumentedOperation(operation.name, operation.writes, entry.reason, entry.cause, entry.broken_reference)
+            )
         else:
             operations.append(DocumentedOperation(operation.name, operation.writes, Gap.EXCLUDED))
     return tuple(operations)

@@ -219,7 +219,8 @@ class FlowMaker:
         for operation in self.operations:
             if (gap := self._gap_of(operation)) is not None:
                 cause = self._left_out[operation].cause if gap in (Gap.NO_RECORD, Gap.NOT_OWN_RECORD) else None
-                skipped.append(SkippedRequest(gap, operation.name, None if cause is None else cause.name))
+                reference = self._left_out[operation].broken_reference if gap is Gap.CANNOT_BUILD else None
+                skipped.append(SkippedRequest(gap, operation.name, None if cause is None else cause.name, reference))
         return skipped
 
     @property

@@ -8,7 +8,10 @@ from typing import Any
 
 import pytest
 
+from raftchaos.scan.inputs.openapi.document import OperationOptions, parse_document
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.wording.coverage import describe_skipped
+from raftchaos.scan.workloads.openapi.coverage import scanned_operations
 from tests.support.services.documented_api import NUMBER, TEXT, Call, DocumentedApi, Json, body_of
 
 
@@ -38,6 +41,28 @@ async def test_a_file_is_uploaded_as_a_text_or_else_as_an_image(api: DocumentedA
 async def test_a_body_of_an_unknown_type_is_not_built(api: DocumentedApi) -> None:
     api.add("POST /feeds", requestBody={"required": True, "content": {"application/xml": {}}})
     assert (await api.generate()).left_out == {"POST /feeds": Gap.CANNOT_BUILD}
+
+
+@pytest.mark.parametrize(
+    ("reference", "cause"),
+    [("#/components/schemas/Fede", "points to nothing"), ("feed.yaml", "points to another file")],
+)
+@pytest.mark.parametrize("place", ["body", "schema", "field"])
+async def test_a_broken_reference_is_named(api: DocumentedApi, place: str, reference: str, cause: str) -> None:
+    broken = {"$ref": reference}
+    definitions = {
+        "body": {"requestBody": broken},
+        "schema": {"requestBody": {"required": True, "content": {"application/json": {"schema": broken}}}},
+        "field": body_of({"feed": broken}),
+    }
+    api.add("POST /feeds", **definitions[place])
+    generation = await api.generate()
+    assert generation.left_out == {"POST /feeds": Gap.CANNOT_BUILD}
+    (line,) = describe_skipped(generation.maker.skipped_requests, [])
+    assert line.startswith(f'POST /feeds: its $ref "{reference}" {cause}')
+    document = parse_document(api.write_document().read_bytes(), "api.json")
+    (reported,) = scanned_operations(document, OperationOptions(), [], generation.maker.skipped_requests)
+    assert reported.broken_reference == reference
 
 
 async def test_a_field_without_a_type_may_be_an_object(api: DocumentedApi) -> None:
