@@ -14,7 +14,7 @@ jobs:
       matrix:
         suite:
           [gate, simulations, timing, scans, system, wheel, operator, console, dashboards, vm, image, upgrade, guides, running-system, mutants, verdicts,
-           debian-13, grafana, prometheus,
+           trixie, grafana, prometheus,
            experiments, metrics, objectives, templates, idle-templates, systemd, weaknesses, repaired-shops, applications, advice, queues,
            busy-leader, busy-scans,
            rule-mutants, halves, all-shops, all-busy-scans, all-scans, all-advice, all-experiments]
