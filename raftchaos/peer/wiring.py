@@ -40,9 +40,9 @@ from raftchaos.peer.agent.capability_check import CapabilityChecker
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.data_directory import DataDirectory
 from raftchaos.peer.agent.halts import LocalHalts
+from raftchaos.peer.agent.known_secrets import KnownSecrets
 from raftchaos.peer.agent.leader import Leader
 from raftchaos.peer.agent.lease_renewer import LeaseRenewer
-from raftchaos.peer.agent.log_secrets import LogSecrets
 from raftchaos.peer.agent.member_polls import MemberPolls
 from raftchaos.peer.agent.membership import MembershipManager
 from raftchaos.peer.agent.pod_replacements import PodReplacementFinder
@@ -248,6 +248,7 @@ class Peer:
             analyst=monitoring.analyst,
             collector=monitoring.collector,
             analytics_feed=monitoring.analytics_feed,
+            public_traffic=monitoring.public_traffic,
             node_health=monitoring.health,
             audit_file=self.reporting.audit,
             identity=tls_identity,
@@ -288,7 +289,7 @@ class Peer:
         self.replica.nodes = lambda: self.machine.state.nodes
         self.replica.revoked_directories = lambda: self.machine.state.access.revoked_directories
         self.replica.on_applied(self._on_applied)
-        self.replica.on_applied(LogSecrets(self.machine).refresh)
+        self.replica.on_applied(KnownSecrets(self.machine, self.monitoring.public_traffic.hide).refresh)
         self.halts.on_change(data_plane.toxics.wake)
 
     def _describe(self) -> RegisterNode:

@@ -18,7 +18,7 @@ to this node with the runs that are in progress here, and injects or reverts fau
   `autopilot` replaces voters and removes failed nodes, after `member_polls` has asked the members how they are.
 - Between peers: `capability_check` asks nodes whether they can run a task, `revert_check` whether they have reverted
   their faults, and `state_comparison` whether their states are equal. `membership` adds and removes members.
-- Shared: `activity`, `context`, `log_secrets`, `message_bus`, `wakeups` and `data_directory`.
+- Shared: `activity`, `context`, `known_secrets`, `message_bus`, `wakeups` and `data_directory`.
 
 Each component has a main coroutine named `run`, which ends only by cancellation or a fatal error. `raftchaos.peer`
 starts them all in one `asyncio.TaskGroup`, so a failing component stops the peer. The reaper, a watchdog process, then

@@ -61,6 +61,7 @@ from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.peer.objectives.collector import Collector
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
 from raftchaos.peer.observation.probe_manager import ProbeMultiplexer
+from raftchaos.peer.observation.public_traffic import PublicTraffic
 from raftchaos.peer.observation.report_store import ReportStore
 from raftchaos.peer.security.access import AccessManager
 from raftchaos.peer.security.admission import Admission
@@ -98,6 +99,7 @@ class PeerBackend:
     analyst: AnalystProcess
     collector: Collector
     analytics_feed: AnalyticsFeed
+    public_traffic: PublicTraffic
     node_health: NodeHealth
     audit_file: AuditFile
     identity: PeerIdentity | None
@@ -164,7 +166,7 @@ class PeerBackend:
     @property
     def traffic(self) -> TrafficTotals:
         """The traffic that the proxy process has relayed."""
-        return self.children.traffic
+        return self.public_traffic.totals()
 
     @property
     def drift_report(self) -> DriftReport:

@@ -8,7 +8,6 @@ from typing import Protocol
 import psutil
 
 from raftchaos.monitoring.metrics.source import ProcessUsage
-from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 
 
@@ -31,11 +30,6 @@ class PeerProcesses:
         self._proxy = proxy
         self._children: dict[str, SupervisedProcess] = {"proxy": proxy, **others}
         self._main = psutil.Process()
-
-    @property
-    def traffic(self) -> TrafficTotals:
-        """The totals of the traffic that the proxy process has relayed."""
-        return self._proxy.traffic
 
     def pids(self) -> frozenset[int]:
         """Return the IDs of all running processes, including the main process. Faults must never target them."""

@@ -20,6 +20,7 @@ from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.state.runs import ENDED_RUN_STATUSES
 from raftchaos.peer.health.score import NodeHealth
+from raftchaos.peer.observation.public_traffic import PublicTraffic
 from raftchaos.probes.traffic.traffic_bucket import decode_totals
 from raftchaos.proxy.control.interface import ProxyControl
 
@@ -36,14 +37,17 @@ class AnalyticsFeed:
     stay queued. Any other peer runs a paused analyst for traffic and for faults.
     """
 
-    def __init__(self, analyst: AnalystProcess, health: NodeHealth, proxy: ProxyControl, node: str) -> None:
+    def __init__(
+        self, analyst: AnalystProcess, health: NodeHealth, proxy: ProxyControl, public_traffic: PublicTraffic, node: str
+    ) -> None:
         self._analyst = analyst
         self._health = health
         self._proxy = proxy
+        self._public_traffic = public_traffic
         self._node = node
         self._active_faults: dict[str, KnownFault] = {}
-        self.on_bucket: Callable[[bytes], None] = lambda bucket: None
-        """Called with each traffic bucket of the proxies."""
+        self.on_bucket: Callable[[bytes, bytes], None] = lambda bucket, public_bucket: None
+        """Called with each traffic bucket of the proxies, and with the form of it that may be shown or saved."""
         self.run_ended_at: Callable[[str], float | None] = lambda run: None
         """Returns the Unix time at which a run ended, according to the replicated state, or None if it is still active.
         """
@@ -67,11 +71,12 @@ class AnalyticsFeed:
                     self._analyst.send(FaultUpdate(tuple(self._active_faults.values()), complete=True), start=False)
             for bucket in self._proxy.take_buckets():
                 try:
+                    public_bucket = self._public_traffic.bucket(bucket)
                     has_traffic = _has_traffic(bucket)
                     if has_traffic or self._analyst.is_running:
-                        self._analyst.send(TrafficUpdate(bucket), start=has_traffic)
+                        self._analyst.send(TrafficUpdate(public_bucket), start=has_traffic)
                     self._health.on_bucket(bucket)
-                    self.on_bucket(bucket)
+                    self.on_bucket(bucket, public_bucket)
                 except UsageError as error:
                     LOGGER.warning("the proxy process sent invalid measurements: %s", error)
             self._health.tick()

@@ -38,6 +38,7 @@ from raftchaos.peer.health.host_load import HostLoadMonitor
 from raftchaos.peer.health.score import NodeHealth
 from raftchaos.peer.objectives.collector import Collector
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
+from raftchaos.peer.observation.public_traffic import PublicTraffic
 from raftchaos.peer.observation.report_store import ReportStore
 from raftchaos.peer.observation.service_observers import ServiceObservers
 from raftchaos.probes.probers.base import ProbePolicy
@@ -138,7 +139,8 @@ class Monitoring:
         self.probes = ProbeProcess(clock, policy, self._on_probe_result)
         self.probe_multiplexer = ProbeMultiplexer(self.probes.set_probes)
         self._hooks = HookRunner(peer, partial(self.probe_multiplexer.set_probes, "hooks"))
-        self.analytics_feed = AnalyticsFeed(self.analyst, self.health, proxy, settings.name)
+        self.public_traffic = PublicTraffic(lambda: proxy.traffic, clock.wall())
+        self.analytics_feed = AnalyticsFeed(self.analyst, self.health, proxy, self.public_traffic, settings.name)
         self.load = LoadProcess(clock, policy, self._on_load_result)
         self.queries = QueryProcess(clock, policy)
         self.collector = Collector(peer, self.queries, self.analyst)
@@ -207,10 +209,10 @@ class Monitoring:
             self.analytics_feed.on_event(event)
             self.report_store.on_event(event)
 
-    def _on_bucket(self, bucket: bytes) -> None:
+    def _on_bucket(self, bucket: bytes, public_bucket: bytes) -> None:
         self._sample_reporter.on_bucket(bucket)
         self._bucket_listener(bucket)
-        self.report_store.on_bucket(bucket)
+        self.report_store.on_bucket(bucket, public_bucket)
 
     def _on_load_result(self, result: LoadResult) -> None:
         self.analytics_feed.on_load(result.bucket)

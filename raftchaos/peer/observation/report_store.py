@@ -153,8 +153,11 @@ class ReportStore:
         self._wake = asyncio.Event()
         self._lock = threading.Lock()  # Allows one writer at a time.
 
-    def on_bucket(self, bucket: bytes) -> None:
-        """Record one second of proxy traffic. Raises `UsageError` if the bucket is invalid."""
+    def on_bucket(self, bucket: bytes, public_bucket: bytes) -> None:
+        """Record one second of proxy traffic. Raises `UsageError` if the bucket is invalid.
+
+        Probes select their endpoints in `bucket`. The names that a report shows come from `public_bucket`.
+        """
         tasks = self._peer.machine.state.tasks
         previous_tasks = self._previous_tasks
         self._previous_tasks = frozenset(tasks)
@@ -173,7 +176,7 @@ class ReportStore:
         self._recent_buckets.append((at_ms, bucket))
         self._cached_proxy_seconds = {}
         state = self._peer.machine.state
-        self._operations.add(state, at_ms, decode_operations(bucket))
+        self._operations.add(state, at_ms, decode_operations(public_bucket))
         self._proxy_calls.add(state, at_ms, decode_proxy_calls(bucket))
 
     def _select_proxy_traffic(self, tasks: Iterable[Task]) -> None:

@@ -1,6 +1,7 @@
 """Adds up the traffic statistics of several proxy processes, so that their readers see those of a single one.
 
 After an upgrade, a peer has one process that accepts new connections, and others that relay the older connections.
+Statistics are also added up when several endpoints or operations are renamed to the same name.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from msgspec import structs
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.probes.traffic.call_log import MAX_SLOTS, CallLog, CallSlot
-from raftchaos.probes.traffic.operations import merge_operations
+from raftchaos.probes.traffic.operations import Operation, merge_operations
 from raftchaos.probes.traffic.traffic_bucket import (
     ALL_ENDPOINTS,
     DIMENSIONS,
@@ -119,6 +120,53 @@ def merge_totals(first: TrafficTotals, second: TrafficTotals) -> TrafficTotals:
     )
 
 
+def rename_in_bucket(bucket: TrafficBucket, rename: Callable[[str], str]) -> TrafficBucket:
+    """Return a bucket with new names for its endpoints and operations."""
+
+    def rename_endpoint(name: str) -> str:
+        return name if name == ALL_ENDPOINTS else rename(name)
+
+    counts = dict(bucket.counts)
+    if "endpoint" in counts:
+        counts["endpoint"] = _rename_keys(counts["endpoint"], rename, _add_pairs)
+    renamed = structs.replace(
+        bucket,
+        counts=counts,
+        latencies=_rename_keys(bucket.latencies, rename_endpoint, _add_histograms),
+        statuses=_rename_keys(bucket.statuses, rename_endpoint, StatusCounts.plus),
+        samples=[{**sample, "endpoint": rename(sample["endpoint"])} for sample in bucket.samples],
+        operations=_rename_operations(bucket.operations, rename),
+    )
+    if bucket.endpoints_by_proxy is not None:
+        renamed.endpoints_by_proxy = {}
+        unlisted = set(counts.get("endpoint", ()))
+        for proxy, endpoints in bucket.endpoints_by_proxy.items():
+            renamed.endpoints_by_proxy[proxy] = sorted(unlisted.intersection(map(rename, endpoints)))
+            unlisted.difference_update(renamed.endpoints_by_proxy[proxy])
+    return renamed
+
+
+def rename_in_totals(totals: TrafficTotals, rename: Callable[[str], str]) -> TrafficTotals:
+    """Return totals with new names for their endpoints and operations."""
+    return structs.replace(
+        totals,
+        affected_by_endpoint=_rename_keys(totals.affected_by_endpoint, rename, int.__add__),
+        operations=_rename_operations(totals.operations, rename),
+    )
+
+
+def _rename_operations(operations: Iterable[Operation], rename: Callable[[str], str]) -> list[Operation]:
+    return merge_operations(operation._replace(name=rename(operation.name)) for operation in operations)
+
+
+def _rename_keys[T](values: Mapping[str, T], rename: Callable[[str], str], add: Callable[[T, T], T]) -> dict[str, T]:
+    renamed: dict[str, T] = {}
+    for old_name, value in values.items():
+        name = rename(old_name)
+        renamed[name] = add(renamed[name], value) if name in renamed else value
+    return renamed
+
+
 def _merge_by_name[T](first: Mapping[str, T], second: Mapping[str, T], add: Callable[[T, T], T]) -> dict[str, T]:
     merged = dict(first)
     for name, value in second.items():
@@ -130,11 +178,8 @@ def _merge_by_endpoint[T](
     first: Mapping[str, T], second: Mapping[str, T], endpoints: set[str], add: Callable[[T, T], T]
 ) -> dict[str, T]:
     """Add up values by endpoint. Those of an endpoint that is not in `endpoints` count as `OTHER`."""
-    merged: dict[str, T] = {}
-    for endpoint, value in (*first.items(), *second.items()):
-        name = endpoint if endpoint in endpoints else OTHER
-        merged[name] = add(merged[name], value) if name in merged else value
-    return merged
+    merged = _merge_by_name(first, second, add)
+    return _rename_keys(merged, lambda endpoint: endpoint if endpoint in endpoints else OTHER, add)
 
 
 def _merge_endpoints_by_proxy(

@@ -344,6 +344,13 @@ class ProxyClient:
         """Discard the effect counters of a fault that has ended."""
         await self.call("forget", key)
 
+    async def forget_names(self) -> None:
+        """Discard the totals of endpoints and operations.
+
+        A new main process calls this, because it could not conceal the secrets of ended tasks in their names.
+        """
+        await self.call("forget_names")
+
     async def telemetry(self) -> Telemetry:
         """Return the traffic buckets and log lines since the last call, and the traffic totals since the start.
 

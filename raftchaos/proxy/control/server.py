@@ -288,6 +288,11 @@ class ControlServer:
         self._data_plane.fault_table.forget(argument)
         return None, []
 
+    async def _do_forget_names(self, argument: None, fds: list[int]) -> HandlerResult:
+        """Discard the totals of endpoints and operations."""
+        self._data_plane.aggregator.forget_names()
+        return None, []
+
     async def _do_cells(self, argument: None, fds: list[int]) -> HandlerResult:
         """Return the unsent per-second traffic statistics ("cells") and log lines, along with the traffic totals."""
         buckets, dropped_count = self._data_plane.take_buckets()

@@ -304,6 +304,7 @@ class ProxySupervisor:
         log.info("adopted the proxy process %d, which outlived the previous main process", child.pid)
         self._current_effects = await client.effects()
         await client.set_faults(())  # Revert the faults of the previous main process.
+        await client.forget_names()
         self._set_client(client)
         return True
 
@@ -318,6 +319,8 @@ class ProxySupervisor:
             self.has_inherited_process = True
             self._draining.processes.append(process)
             await process.call(lambda client: client.set_faults(()))
+            with contextlib.suppress(Refused):  # Release 0.4.0 lacks the operation.
+                await process.call(ProxyClient.forget_names)
             await process.refresh()
 
     async def _take_over_listeners(self, process: DrainingProcess) -> None:

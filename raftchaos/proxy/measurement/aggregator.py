@@ -71,6 +71,13 @@ class TrafficAggregator:
         """Forget a proxy at the end of the current second. The bucket of this second still includes its counts."""
         self._removed_proxies.add(name)
 
+    def forget_names(self) -> None:
+        """Drop the totals of endpoints and operations, whose names come from the traffic."""
+        self.traffic.affected_by_endpoint.clear()
+        self.traffic.operations = []
+        self._last_affected_at.clear()
+        self._operation_last_seen_at.clear()
+
     def register_fault(self, key: str, fault_type: str) -> None:
         """Remember the type of an injected fault, so that its effects can be counted as events."""
         self._fault_types[key] = fault_type

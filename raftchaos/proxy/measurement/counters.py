@@ -15,7 +15,6 @@ For speed, outcomes are counted in plain dictionaries with integer keys, because
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from functools import lru_cache
@@ -25,14 +24,13 @@ from typing import Any, Final
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import INDEX_SCALE, MIN_VALUE, bucket_index
 from raftchaos.probes.traffic.call_units import CallUnit
+from raftchaos.probes.traffic.endpoint_names import MAX_ENDPOINT_LENGTH, label_text, path_template
 from raftchaos.probes.traffic.traffic_bucket import OTHER, REQUEST
 from raftchaos.proxy.engine.matcher import path_of
 from raftchaos.proxy.measurement.calls import CallCounter
 from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 
-MAX_ENDPOINT_LENGTH: Final = 128
-"""The maximum length of the name that the proxy process gives to an endpoint."""
 STATUS_STRIDE: Final = 2048
 """The factor that packs a status and a latency bucket into one key: `status * STATUS_STRIDE + bucket`.
 
@@ -55,7 +53,6 @@ _UNKNOWN_REQUEST: Final = RequestHead(
     method="", target=b"", version="1.1", fields=(), upgrade=False, expect_continue=False, chunked=True, length=0
 )
 """The placeholder for a request that the client never got to send."""
-_IDENTIFIER_SEGMENT: Final = re.compile(r"\d+|[0-9a-fA-F-]{8,}|(?=[^/]*\d)[\w.~+=-]{16,}|[^/]{33,}")
 
 
 class SecondCounters:
@@ -238,11 +235,7 @@ def endpoint_of(method: str, path: str) -> str:
 
 
 def _endpoint_name(method: str, path: str) -> str:
-    segments = ["{id}" if _IDENTIFIER_SEGMENT.fullmatch(segment) else segment for segment in path.split("/")]
-    text = f"{method} {'/'.join(segments)}".replace('"', "'")  # Metric labels put the name in double quotes.
-    if not text.isprintable():
-        text = "".join(character if character.isprintable() else "?" for character in text)
-    return text[:MAX_ENDPOINT_LENGTH]
+    return f"{label_text(method)} {path_template(path)}"[:MAX_ENDPOINT_LENGTH]
 
 
 _cached_endpoint_name = lru_cache(maxsize=4096)(_endpoint_name)

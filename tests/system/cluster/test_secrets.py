@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import socket
 import threading
 import urllib.error
 import urllib.request
@@ -21,6 +22,7 @@ from tests.support.processes.cluster_driver import (
     PeerProcess,
     Shop,
     command_line_of,
+    free_port,
     run_raftchaos,
     wait_until,
 )
@@ -153,6 +155,84 @@ def test_no_output_has_a_value_from_the_environment(
     assert f"/services/hook{MARKER}/WORD{MARKER.upper()}" in echo.paths
     assert "$WORD" in printed
     assert MARKER not in printed
+
+
+THROUGH_PROXY = """
+apiVersion: raftchaos.io/v1
+kind: ChaosOrchestration
+metadata: {name: planted}
+spec:
+  variables: {word: {fromEnvironment: WORD}}
+  hooks:
+    - {name: announce, at: [start, end], type: http, parameters: {url: "PROXY/hook/{{ word }}"}}
+  steadyState:
+    - {name: page, type: http, intervalSeconds: 0.2, parameters: {url: "PROXY/probe/{{ word }}"}}
+    - name: visits
+      type: traffic
+      parameters: {endpoint: "GET /load/{{ word }}"}
+      expect: {maxErrorRate: 0.1}
+  load:
+    - {name: visitors, url: "PROXY/load/{{ word }}", requestsPerSecond: 10}
+  steps:
+    - {name: slow, scenario: latency, durationSeconds: 5, parameters: {proxy: web, latencyMs: 20}}
+"""
+
+
+@pytest.mark.timeout(300)
+def test_no_name_that_a_proxy_takes_from_its_traffic_has_a_value_from_the_environment(
+    cluster: Cluster, shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    word = "plumtree"
+    monkeypatch.setenv("WORD", word)
+    cluster.extra += ("--insecure",)
+    with socket.create_server(("127.0.0.1", 0)) as redis:
+        cache_port = free_port()
+        cache = {
+            "name": "cache",
+            "listen": f"127.0.0.1:{cache_port}",
+            "upstream": f"127.0.0.1:{redis.getsockname()[1]}",
+        }
+        peer = cluster.add("node-1", proxies=[*shop.proxies("node-1"), cache])
+        cluster.wait_ready()
+        printed = run(peer, tmp_path, THROUGH_PROXY.replace("PROXY", f"http://127.0.0.1:{shop.ports['node-1']}"))
+        assert peer.get("/api/v1/tasks")["tasks"], printed
+        wait_until(peer.injected_faults, 60, "the fault is active")
+        # The service passes the value on, as the name of a command.
+        redis.settimeout(10)
+        with socket.create_connection(("127.0.0.1", cache_port), timeout=10) as client:
+            client.sendall(f"*1\r\n${len(word)}\r\n{word}\r\n".encode())
+            with redis.accept()[0] as server:
+                server.recv(100)
+                server.sendall(b"+OK\r\n")
+                assert client.recv(100) == b"+OK\r\n"
+    (row,) = peer.get("/api/v1/tasks")["tasks"]
+    view = cluster.wait_task(row["id"], 120)
+    assert view["verdict"] == "passed", view["reason"]
+    probes = peer.get(f"/api/v1/tasks/{row['id']}/report", 30)["probes"]
+    (visits,) = (probe for probe in probes if probe["name"] == "visits")
+    assert visits["total"] >= 20, "the probe has found the endpoint by its real name"
+
+    def read_outputs() -> dict[str, bytes]:
+        paths = ("/metrics", "/api/v1/analytics/metrics", "/api/v1/proxies", f"/api/v1/tasks/{row['id']}/report")
+        outputs = {path: read_route(peer, path) for path in paths}
+        for file in peer.data.rglob("*"):
+            if file.is_file() and file.parent.name not in ("raft", "undo"):
+                outputs[str(file)] = file.read_bytes()
+        assert [name for name, content in outputs.items() if word.encode() in content.lower()] == []
+        return outputs
+
+    wait_until(lambda: b"GET /hook/***" in read_outputs()["/api/v1/analytics/metrics"], 60, "it is recorded", 1)
+    outputs = read_outputs()
+    assert b'endpoint="GET /probe/***"' in outputs["/metrics"]
+    assert b'operation="***"' in outputs["/metrics"]
+
+    # The proxy process and its totals outlive the main process, and the next one does not know the value.
+    peer.kill()
+    wait_until(peer.start(extra=cluster.extra).ready, 60, "the peer is ready again")
+    wait_until(lambda: re.search(rb'status\w*="2xx"} [1-9]', read_outputs()["/metrics"]), 30, "it has the totals", 1)
+    assert peer.stop() == 0
+    recordings = [file.read_bytes() for file in peer.data.rglob("*") if file.is_file() and file.parent.name != "raft"]
+    assert not any(word.encode() in content for content in recordings)
 
 
 def test_a_restored_schedule_names_its_secrets_and_stays_suspended(

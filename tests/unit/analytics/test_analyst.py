@@ -43,6 +43,7 @@ from raftchaos.common.system.clock import SystemClock
 from raftchaos.peer.api.fanout import MAX_FANOUT_BYTES
 from raftchaos.peer.health.score import NodeHealth
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
+from raftchaos.peer.observation.public_traffic import PublicTraffic
 from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.analytics.insights import WARNING
@@ -321,7 +322,7 @@ async def test_a_new_analyst_is_sent_the_active_faults(tmp_path: Path, monkeypat
     proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)
     proxy._dropped_buckets = 3
     health = NodeHealth("node-1", tmp_path, clock=clock, analyst=analyst, reverting=list)
-    feed = AnalyticsFeed(analyst, health, proxy, "node-1")
+    feed = AnalyticsFeed(analyst, health, proxy, PublicTraffic(lambda: proxy.traffic, 0), "node-1")
     for run in ("one", "two"):
         data = {"from": "granted", "to": "active"}
         feed.on_event(Event(1, 0, EventType.RUN_STATUS, 5_000, node="node-1", run=run, data=data))

@@ -16,6 +16,7 @@ from raftchaos.common.records.frames import frame_receiver
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.peer.health.score import NodeHealth
 from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
+from raftchaos.peer.observation.public_traffic import PublicTraffic
 from raftchaos.probes.traffic.traffic_bucket import REQUEST, TrafficBucket
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 
@@ -31,7 +32,7 @@ async def test_a_run_that_ended_while_this_peer_was_away_is_reported_as_ended(
     proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)
     reverting_runs = ["one"]
     health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=lambda: reverting_runs)
-    feed = AnalyticsFeed(analyst, health, proxy, "n")
+    feed = AnalyticsFeed(analyst, health, proxy, PublicTraffic(lambda: proxy.traffic, 0), "n")
     for run in ("one", "two"):
         data = {"from": "granted", "to": "active"}
         feed.on_event(Event(1, 0, EventType.RUN_STATUS, 5_000, node="n", run=run, data=data))
@@ -78,11 +79,12 @@ async def test_seconds_without_traffic_start_no_analyst(tmp_path: Path, monkeypa
     busy = TrafficBucket(2, counts={"type": {REQUEST: (1, 0)}})
     buckets = [bucket.encode() for bucket in (quiet, quiet, busy, quiet)]
     monkeypatch.setattr(proxy, "take_buckets", lambda: buckets)
-    feed = AnalyticsFeed(analyst, NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list), proxy, "n")
+    health = NodeHealth("n", tmp_path, clock=clock, analyst=analyst, reverting=list)
+    feed = AnalyticsFeed(analyst, health, proxy, PublicTraffic(lambda: proxy.traffic, 0), "n")
     analyst_states: list[tuple[bool, int]] = []
     received = asyncio.Event()
 
-    def record_state(bucket: bytes) -> None:
+    def record_state(bucket: bytes, public_bucket: bytes) -> None:
         analyst_states.append((analyst.is_started, len(analyst._queue)))
         received.set()
 

@@ -40,11 +40,14 @@ class StoreHarness:
         self.driver.machine.events.subscribe(store.on_event)
         return store
 
+    def on_bucket(self, bucket: bytes) -> None:
+        self.store.on_bucket(bucket, bucket)
+
     def run(self, task: str, **options: Any) -> None:
         """Run a task from its submission to its end."""
         self.driver.accept(task, orchestration(steady_state=(probe(), _ALL_TRAFFIC), **options))
         self.samples = (TaskSample(task, ProbeSource(0), ProbeSample(self.driver.now_ms, ((1, 1),), STATUS_503)),)
-        self.store.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 1)}}).encode())
+        self.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 1)}}).encode())
         self.driver.until(lambda: task in self.driver.state.finished_tasks)
 
 
@@ -78,7 +81,7 @@ async def test_a_running_task_has_a_partial_record(tmp_path: Path) -> None:
     harness.driver.accept("t", orchestration(steady_state=(probe(), _ALL_TRAFFIC)))
     harness.driver.until(lambda: any(run.active_ms for run in harness.driver.state.runs.values()))
     harness.samples = (TaskSample("t", ProbeSource(0), ProbeSample(harness.driver.now_ms, ((1, 1),), STATUS_503)),)
-    harness.store.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 1)}}).encode())
+    harness.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 1)}}).encode())
     record = await harness.store.read_unfinished("t", harness.driver.now_ms)
     assert record is not None
     assert record.task_with_runs is not None
@@ -141,7 +144,7 @@ async def test_the_traffic_of_a_task_with_a_load_is_that_of_the_load(tmp_path: P
     experiment = orchestration(load=(ResolvedLoad("shoppers", parameters),))
     harness.driver.accept("t", experiment)
     harness.driver.pass_time(2)
-    harness.store.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 50)}}).encode())
+    harness.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 50)}}).encode())
     counts = {"type": {LOAD: (25, 5)}, "endpoint": {"load shoppers": (25, 5)}}
     harness.store.on_load_bucket("t/0", TrafficBucket(1, counts=counts, failures=((STATUS_503, 5),)).encode())
     harness.driver.finish("t")
@@ -161,10 +164,10 @@ async def test_an_observed_entry_is_kept_apart_from_the_calls_to_a_dependency(tm
     }
     units = {"web": CallUnit.REQUESTS, "db": CallUnit.QUERIES}
     bucket = TrafficBucket(1, counts={"type": {REQUEST: (42, 1)}}, proxies=totals, call_units=units).encode()
-    harness.store.on_bucket(bucket)  # The baseline arrives before anybody knows which proxy will be observed.
+    harness.on_bucket(bucket)  # The baseline arrives before anybody knows which proxy will be observed.
     entry_probe = ResolvedProbe("users", "traffic", {"proxy": "web"}, {"maxErrorRate": 0.01})
     harness.driver.accept("t", orchestration(steady_state=(entry_probe,)))
-    harness.store.on_bucket(bucket)
+    harness.on_bucket(bucket)
     record = await harness.store.read_unfinished("t", harness.driver.now_ms)
     assert record is not None
     assert sum(traffic.requests for traffic in record.traffic) == 4
@@ -177,7 +180,7 @@ async def test_an_observed_entry_is_kept_apart_from_the_calls_to_a_dependency(tm
 async def test_the_baseline_excludes_traffic_under_earlier_faults(tmp_path: Path) -> None:
     harness = StoreHarness(tmp_path)
     harness.run("t")
-    harness.store.on_bucket(TrafficBucket(2, counts={"type": {REQUEST: (7, 0)}}).encode())
+    harness.on_bucket(TrafficBucket(2, counts={"type": {REQUEST: (7, 0)}}).encode())
     harness.run("u")
     record = await harness.store.read("u")
     assert record is not None

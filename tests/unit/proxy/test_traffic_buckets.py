@@ -10,12 +10,13 @@ from raftchaos.common import limits
 from raftchaos.common.counters.histogram import RELATIVE_ERROR
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.probes.traffic.call_log import MAX_SLOTS, CallSlot
+from raftchaos.probes.traffic.endpoint_names import MAX_ENDPOINT_LENGTH
 from raftchaos.probes.traffic.traffic_bucket import BucketTimings, TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.calls import CallCounter, CallDetector, take_call_log
-from raftchaos.proxy.measurement.counters import MAX_ENDPOINT_LENGTH, endpoint_of
+from raftchaos.proxy.measurement.counters import endpoint_of
 from raftchaos.proxy.protocols.http1.parser import parse_request
 from raftchaos.proxy.runtime.delay_path import MAX_FAST_PATH_BYTES
 from tests.support.proxy.engine_driver import EngineDriver, fault

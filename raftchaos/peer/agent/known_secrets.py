@@ -1,7 +1,8 @@
-"""Hides the secret values of tasks and schedules in this peer's log."""
+"""Tracks the secret values of tasks and schedules, which this peer hides in its log and its traffic statistics."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection
 from typing import Final
 
 from raftchaos.cluster.state_machine.machine import ReplicatedState
@@ -9,16 +10,18 @@ from raftchaos.common.concealment import Concealer
 from raftchaos.common.system import logs
 
 _MAX_FORMER_VALUES: Final = 100
-"""The number of values that stay hidden after their task has ended, since a late line may still quote them."""
+"""The number of values that stay hidden after their task has ended, since a late line or request may quote them."""
 
 
-class LogSecrets:
-    """Follows the replicated state, and tells the log which values to hide."""
+class KnownSecrets:
+    """Follows the replicated state, and tells the log and the traffic statistics which values to hide."""
 
-    def __init__(self, machine: ReplicatedState) -> None:
+    def __init__(self, machine: ReplicatedState, hide_in_traffic: Callable[[Collection[str]], None]) -> None:
         self._machine = machine
+        self._hide_in_traffic = hide_in_traffic
         self._last_inputs: tuple[object, object] = None, None
         self._values: list[str] = []
+        self.refresh()
 
     def refresh(self) -> None:
         """Hide the values of new tasks and schedules too. Call this whenever the state has changed."""
@@ -34,3 +37,4 @@ class LogSecrets:
         former_values = [value for value in self._values if value not in current_values]
         self._values = [*former_values[-_MAX_FORMER_VALUES:], *current_values]
         logs.conceal_with(Concealer.masking(self._values).conceal)
+        self._hide_in_traffic(self._values)
