@@ -88,7 +88,7 @@ class RecordedSeries(TrackedSeries):
     def subject(self) -> Subject | NoInsightReason:
         """Return the fault-free history with its limits, or the reason why no model can be fitted."""
         for history in self._histories():
-            series = _read(history, self.metric, limits.DECOMPOSITION_SECONDS)
+            series = self._read(history, limits.DECOMPOSITION_SECONDS)
             if isinstance(series, Series):
                 return self._subject_from(history, series)
             self._last_obstacle = series
@@ -99,15 +99,28 @@ class RecordedSeries(TrackedSeries):
 
     def _judge(self, now: float) -> Insight | NoInsightReason:
         if _is_gone(self._recording, self.metric):
-            return _reason_if_gone(self.metric)
+            return self._reason_if_gone()
         outcome = super()._judge(now)
         if isinstance(outcome, NoInsightReason) and now < self._restored_until:
             return self.outcome
         self._restored_until = -math.inf
         return outcome
 
+    def _read(self, history: History, seconds: float) -> Series | NoInsightReason:
+        if _is_gone(history.recording, self.metric):
+            return self._reason_if_gone()
+        return _read_latest(history, self.metric, seconds)
+
+    def _reason_if_gone(self) -> NoInsightReason:
+        """Return why a metric without a source has no insight. Only one that an objective names is tracked for long."""
+        if self.metric in EXHAUSTIBLE_RESOURCES:
+            return NoInsightReason.TOO_FEW_READINGS  # `disk_percent` has just given way to the first file systems.
+        if self.metric not in self._source.objectives:
+            return NoInsightReason.NO_RECENT_READINGS
+        return NoInsightReason.UNKNOWN_FILE_SYSTEM if mountpoint_of(self.metric) else NoInsightReason.UNKNOWN_PROXY
+
     def _obstacle_to_fit(self) -> NoInsightReason | None:
-        has_readings = isinstance(_read(self._source.history(), self.metric, _RECENT_SECONDS), Series)
+        has_readings = isinstance(self._read(self._source.history(), _RECENT_SECONDS), Series)
         return None if has_readings else self._last_obstacle
 
     def _latest_readings(self, model: MetricModel) -> LatestReadings | NoInsightReason:
@@ -395,10 +408,6 @@ def _is_gone(recording: ChaosAnalytics, metric: str) -> bool:
     return (proxy is not None or metric in TRAFFIC_METRICS) and proxy not in recording.traffic_sources()
 
 
-def _reason_if_gone(metric: str) -> NoInsightReason:
-    return NoInsightReason.UNKNOWN_FILE_SYSTEM if mountpoint_of(metric) else NoInsightReason.UNKNOWN_PROXY
-
-
 def _is_resource(metric: str) -> bool:
     return base_name(metric) in EXHAUSTIBLE_RESOURCES
 
@@ -425,10 +434,8 @@ def _lookback_start(history: History, seconds: float) -> float:
     return min(present, max(history.recording.start_time, present - seconds))
 
 
-def _read(history: History, metric: str, seconds: float) -> Series | NoInsightReason:
+def _read_latest(history: History, metric: str, seconds: float) -> Series | NoInsightReason:
     """Return the last `seconds` of a metric, or the reason why they are not enough for an insight."""
-    if _is_gone(history.recording, metric):
-        return _reason_if_gone(metric)
     present = history.recording.present
     # If the clock was set back before the recording's start, the lookback starts at a later reading of the clock.
     start = min(present, _lookback_start(history, seconds))

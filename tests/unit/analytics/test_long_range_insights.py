@@ -108,6 +108,23 @@ def test_an_objective_holds_for_each_file_system() -> None:
     assert engine.insights.missing[with_mountpoint("/typo")] is NoInsightReason.UNKNOWN_FILE_SYSTEM
 
 
+@pytest.mark.parametrize("objectives", [{}, {"disk_percent": 90}])
+def test_the_first_reading_of_the_disks_blames_no_objective(objectives: dict[str, float]) -> None:
+    engine = AdvancedAnalyticsEngine(ChaosAnalytics(), objectives=objectives)
+    engine.analytics.record_file_systems(START, {MOUNTPOINT: 20})
+    series = engine.insights.series["disk_percent"]
+    series.refresh()
+    assert series.missing is series.subject() is NoInsightReason.TOO_FEW_READINGS
+
+
+def test_an_unmounted_file_system_blames_no_objective() -> None:
+    engine = disk_engine(0.01, lambda _: 20)
+    engine.analytics.record_file_systems(engine.analytics.present + 60, {"/": 20})
+    series = engine.insights.series[with_mountpoint(MOUNTPOINT)]
+    series.refresh()
+    assert series.missing is series.subject() is NoInsightReason.NO_RECENT_READINGS
+
+
 @pytest.mark.simulation
 @pytest.mark.parametrize(("days", "is_alerting"), [(12, False), (14, True)])
 def test_a_cleaned_disk_alerts_only_above_the_level_of_its_clean_ups(days: int, is_alerting: bool) -> None:
