@@ -1,6 +1,10 @@
 """Tests this peer's access to the servers of the objectives, and reports changes to the cluster.
 
 Objectives with the same address and credentials share one test.
+
+A peer that reports lost access gives its objectives to their other candidates, whose last test may be minutes old. It
+therefore holds that report back until each of them has either confirmed its access or reported the loss as well. If the
+server is down for all peers, the objectives stay where their readings and their last warnings are.
 """
 
 from __future__ import annotations
@@ -21,6 +25,7 @@ from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.records.record import pack
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.agent.wakeups import wait_for_state, watch_state
+from raftchaos.peer.objectives.cluster_check import ClusterQueryChecker
 from raftchaos.peer.objectives.query_check import ACCESS_QUERY, find_access_failure, query_parameters
 from raftchaos.probes.runtime.query_process import QueryProcess
 
@@ -48,6 +53,10 @@ class ServerAccess:
     is_being_tested: bool = False
     tested_revision: int = 0
     """The newest revision of the server's objectives at the last test. A secret often comes with a new objective."""
+    is_asked_about: bool = False
+    """Whether another peer has asked about the server since the last test began, and so may wait for a report."""
+    confirmed_successors: frozenset[str] = frozenset()
+    """The other candidates that have confirmed their access since the last test, if that test failed."""
 
     def record(self, now: float, *, has_succeeded: bool) -> None:
         """Take the result of a test into account."""
@@ -62,12 +71,12 @@ class ServerAccess:
             self.can_query = False
 
     def is_due(self, now: float, revision: int, *, is_in_use: bool) -> bool:
-        """Return whether to test again. Unless the peer uses the server, failed tests back off exponentially."""
+        """Return whether to test again. Failed tests back off exponentially while no peer depends on them."""
         if self.is_being_tested:
             return False
         if self.tested_at is None or revision > self.tested_revision:
             return True
-        if is_in_use:
+        if is_in_use or self.is_asked_about:
             interval = _MIN_TEST_INTERVAL_SECONDS
         elif self.failing_since is None:
             interval = _MAX_TEST_INTERVAL_SECONDS
@@ -99,18 +108,29 @@ def active_objectives(peer: PeerContext) -> list[StoredObjective]:
     return [stored for stored in peer.state.objectives.values() if not stored.is_suspended(peer.state.access, now_ms)]
 
 
+def _server_key(source: PrometheusSource) -> bytes:
+    """Return a value that is equal for all sources with the same address and credentials."""
+    return pack(replace(source, query=ACCESS_QUERY))
+
+
 class AccessReporter:
     """Keeps this peer's entries among the candidates of the objectives up to date."""
 
     def __init__(
-        self, peer: PeerContext, queries: QueryProcess, series_count: Callable[[StoredObjective], int | None]
+        self,
+        peer: PeerContext,
+        queries: QueryProcess,
+        checker: ClusterQueryChecker,
+        series_count: Callable[[StoredObjective], int | None],
     ) -> None:
         """Create the reporter. `series_count` returns None for an objective that this peer has not read."""
         self._peer = peer
         self._queries = queries
+        self._checker = checker
         self._series_count = series_count
         self._servers: dict[bytes, ServerAccess] = {}
         self._next_count_report_at = 0.0
+        checker.on_request(self._on_check_request)
 
     async def run(self) -> None:
         """Test and report until cancelled."""
@@ -128,12 +148,15 @@ class AccessReporter:
                 if reports:
                     await self._send(reports)
 
+    def _on_check_request(self, source: PrometheusSource) -> None:
+        if server := self._servers.get(_server_key(source)):
+            server.is_asked_about = True
+
     def _objectives_by_server(self) -> dict[bytes, list[StoredObjective]]:
         objectives_by_server: dict[bytes, list[StoredObjective]] = {}
         for stored in active_objectives(self._peer):
             if stored.accepts_report_from(self._peer.name, self._peer.state.nodes):
-                key = pack(replace(stored.source, query=ACCESS_QUERY))
-                objectives_by_server.setdefault(key, []).append(stored)
+                objectives_by_server.setdefault(_server_key(stored.source), []).append(stored)
         return objectives_by_server
 
     def _start_test_if_due(
@@ -144,19 +167,36 @@ class AccessReporter:
         if server.is_due(self._peer.clock.boot(), revision, is_in_use=is_in_use):
             server.is_being_tested = True
             server.tested_revision = revision
-            tests.create_task(self._test(server, objectives[0].source))
+            server.is_asked_about = False
+            tests.create_task(self._test(server, objectives))
 
-    async def _test(self, server: ServerAccess, source: PrometheusSource) -> None:
+    async def _test(self, server: ServerAccess, objectives: list[StoredObjective]) -> None:
+        """Test this peer's access. If that fails, ask the peers that could take over about theirs."""
+        source = objectives[0].source
         parameters = query_parameters(replace(source, query=ACCESS_QUERY))
         has_succeeded = (
             not isinstance(parameters, QueryProblem) and await find_access_failure(self._queries, parameters) is None
         )
-        server.record(self._peer.clock.boot(), has_succeeded=has_succeeded)
+        tested_at = self._peer.clock.boot()
+        if has_succeeded:
+            server.confirmed_successors = frozenset()
+        else:
+            successors = {node for stored in objectives for node in self._successors(stored)}
+            server.confirmed_successors = await self._checker.nodes_with_access(successors, source)
+        server.record(tested_at, has_succeeded=has_succeeded)
+
+    def _successors(self, stored: StoredObjective) -> set[str]:
+        """Return the nodes to which an objective could move if this peer reported lost access."""
+        if stored.node != self._peer.name:
+            return set()
+        return set(stored.live_candidates(self._peer.state.nodes)) - {self._peer.name}
 
     def _needed_reports(self, server: ServerAccess, objectives: list[StoredObjective]) -> list[ObjectiveAccess]:
         may_update_counts = self._peer.clock.boot() >= self._next_count_report_at
         reports = []
         for stored in objectives:
+            if server.can_query is False and not self._successors(stored) <= server.confirmed_successors:
+                continue
             series_count = self._series_count(stored) if may_update_counts or stored.series_count is None else None
             if report := needed_report(stored, self._peer.name, server.can_query, series_count):
                 reports.append(report)

@@ -1,11 +1,13 @@
-"""Tries the query of a new objective on this peer, and on the others if this one has no access to its server."""
+"""Tries queries on other peers: that of a new objective, and the test of access that precedes a takeover."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Set
 from typing import Final
+
+from msgspec.structs import replace
 
 from raftchaos.analytics.results.collection import QueryCheck
 from raftchaos.analytics.spec.objective import PrometheusSource
@@ -14,7 +16,7 @@ from raftchaos.common import limits
 from raftchaos.common.records.record import PeerMessage
 from raftchaos.peer.agent.context import PeerContext
 from raftchaos.peer.objectives import problems
-from raftchaos.peer.objectives.query_check import check_query
+from raftchaos.peer.objectives.query_check import ACCESS_QUERY, check_query
 from raftchaos.probes.results.probe_failures import MeasurementTimeout
 from raftchaos.probes.runtime.query_process import MAX_OPEN_QUERIES_PER_SERVER, QueryProcess
 
@@ -53,6 +55,7 @@ class ClusterQueryChecker:
         self._responses: dict[str, asyncio.Future[QueryCheck]] = {}
         self._incoming: asyncio.Queue[tuple[float, QueryCheckRequest]] = asyncio.Queue(limits.MAX_CLUSTER_OBJECTIVES)
         """Each request, after the time on the event loop's clock at which its sender stops waiting."""
+        self._request_callbacks: list[Callable[[PrometheusSource], None]] = []
         peer.bus.register(QueryCheckRequest, self._on_request)
         peer.bus.register(QueryCheckResponse, self._on_response)
 
@@ -81,6 +84,26 @@ class ClusterQueryChecker:
             for check in checks:
                 check.cancel()
 
+    async def nodes_with_access(self, nodes: Set[str], source: PrometheusSource) -> frozenset[str]:
+        """Return those of some other nodes that confirm their access to a server within `QUERY_CHECK_TIMEOUT`."""
+        access_source = replace(source, query=ACCESS_QUERY)
+        confirmed: set[str] = set()
+
+        async def ask(node: str) -> None:
+            check = await self._check_on(node, access_source, {})
+            if check.has_access:
+                confirmed.add(node)
+
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(limits.QUERY_CHECK_TIMEOUT), asyncio.TaskGroup() as group:
+                for node in sorted(nodes):
+                    group.create_task(ask(node))
+        return frozenset(confirmed)
+
+    def on_request(self, callback: Callable[[PrometheusSource], None]) -> None:
+        """Register a callback for whenever another peer asks this one to try a query."""
+        self._request_callbacks.append(callback)
+
     async def run(self) -> None:
         """Answer the requests of other peers until cancelled."""
         async with asyncio.TaskGroup() as group:
@@ -94,7 +117,7 @@ class ClusterQueryChecker:
         request = QueryCheckRequest(self._peer.request_ids.next(), self._peer.name, node, source, objective_limits)
         self._responses[request.id] = asyncio.get_running_loop().create_future()
         try:
-            while not self._peer.bus.send_or_relay(node, request):  # noqa: ASYNC110 - `check` bounds the wait.
+            while not self._peer.bus.send_or_relay(node, request):  # noqa: ASYNC110 - The caller bounds the wait.
                 await asyncio.sleep(_RESEND_SECONDS)
             return await self._responses[request.id]
         finally:
@@ -113,6 +136,8 @@ class ClusterQueryChecker:
         if request.to != self._peer.name:
             self._peer.bus.relay(request.to, request)
             return
+        for callback in self._request_callbacks:
+            callback(request.source)
         with contextlib.suppress(asyncio.QueueFull):  # The requester then times out.
             self._incoming.put_nowait((asyncio.get_running_loop().time() + limits.QUERY_CHECK_TIMEOUT, request))
 

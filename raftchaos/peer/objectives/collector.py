@@ -69,7 +69,7 @@ class Collector:
         self._analyst = analyst
         self._analyst_input = AnalystInput(peer, analyst)
         self._checker = ClusterQueryChecker(peer, queries)
-        self._access_reporter = AccessReporter(peer, queries, self._series_count)
+        self._access_reporter = AccessReporter(peer, queries, self._checker, self._series_count)
         self._collections: dict[str, _Collection] = {}
         self._history_slots: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 

@@ -21,7 +21,7 @@ import pytest_asyncio
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.common.system.clock import SystemClock
-from tests.support.analytics.objective_peers import TIMEOUT_SECONDS, add_objective
+from tests.support.analytics.objective_peers import TIMEOUT_SECONDS, add_objective, listed_objectives
 from tests.support.console import running_console
 from tests.support.processes.browser_driver import Browser, chromium
 from tests.support.processes.cluster_driver import Cluster
@@ -40,6 +40,8 @@ HISTORY_MINUTES = 180
 LIMITS = {"queue": 90, "rising": 0.9, "memory": 95, "pool": 50, "threads": 50}
 RECEDING_MEMORY = [6, 15, 18, 21, 24, 29, 28, 27, 24, 25, 25, 25, 21, 18]
 """The usage of a host's memory in percent, as means of five minutes."""
+LOST_ACCESS_SECONDS = 100
+"""The time after the stop of Prometheus by which both live peers have reported that they cannot reach it."""
 PHONE_WIDTH = 375
 PHONE_HEIGHT = 667
 
@@ -279,14 +281,15 @@ async def test_the_header_hides_no_focused_control(browser: Browser) -> None:
 async def test_the_last_warning_stays_without_prometheus(
     cluster: Cluster, prometheus: PrometheusServer, browser: Browser
 ) -> None:
-    """Only one peer remains, because the API has no last warning of an objective that moves during the outage."""
-    cluster["node-2"].end()
     await go_to(browser, "")
-    await read(browser, ".zones", "node-2 failed")
-    await read(browser, ".warnings", "node-1 Act soon: queue is")
+    (node,) = await read(browser, ".warnings", r"(node-\d) Act soon: queue is")
     await asyncio.to_thread(prometheus.stop)
+    await asyncio.sleep(LOST_ACCESS_SECONDS)
+    assert listed_objectives(cluster["node-1"])["queue"]["node"] == node
     last_warning = "The last warning before the readings stopped: “Act soon: queue is"
     await read(browser, ".warnings", last_warning, 2 * TIMEOUT_SECONDS)
     await go_to(browser, "objectives/queue")
     await read(browser, ".objectives .last-warning", last_warning)
     await read(browser, "[aria-label=Objectives]", "queue had a warning unknown")
+    status = await asyncio.to_thread(cluster["node-1"].cli, "status")
+    assert "Act soon: queue is" in " ".join(status.stdout.split())

@@ -6,6 +6,7 @@ The tests print how long each event took. Run them with `-s` to see that.
 from __future__ import annotations
 
 import random
+import shutil
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -106,6 +107,18 @@ def test_a_filling_disk_is_announced_and_its_alert_survives_its_peer(
 
         assert asked.cli("objective", "remove", "disks").returncode == 0
         wait_for("the alert resolves", lambda: not prometheus.query(LIMIT_ALERT))
+
+
+def test_an_objective_leaves_the_only_peer_that_has_lost_access(cluster: Cluster, tmp_path: Path) -> None:
+    peers = cluster.start(2).running()
+    with PrometheusServer(tmp_path, {"depth": lambda at: 20 + noise(at)}, history_seconds=1200) as prometheus:
+        for peer in peers:
+            give_secret(peer, prometheus.port)
+        assert add_objective(peers[0], "queue", prometheus.url, "depth", SECRET_OPTION).returncode == 0
+        first = cluster[wait_for_status(peers[0], "queue", "ok")["node"]]
+        (second,) = (peer for peer in peers if peer is not first)
+        shutil.rmtree(first.data / "secrets")
+        wait_for("taken over", lambda: wait_for_status(second, "queue", "ok")["node"] == second.name)
 
 
 def test_an_objective_follows_a_young_prometheus_through_failures(cluster: Cluster, tmp_path: Path) -> None:
