@@ -37,10 +37,36 @@ class Seasons(NamedTuple):
         """The length of the longest season, or 0 if there is none."""
         return self.step * max(map(len, self.cycles), default=0)
 
+    def steps(self, first: float, last: float) -> Floats:
+        """Return the times of the steps from the last one before `first` to the first one after `last`."""
+        positions = np.arange((first - self.start) // self.step, (last - self.start) // self.step + 2)
+        return np.asarray(self.start + self.step * positions)
+
     def at(self, times: Floats) -> Floats:
         """Return the sum of the seasons at past or future `times`."""
         positions = np.round((times - self.start) / self.step).astype(int)
         return sum((cycle[positions % len(cycle)] for cycle in self.cycles), np.zeros(len(times)))
+
+
+class Swing(NamedTuple):
+    """The seasons of a series as seen from their peak, in a size that may grow with time."""
+
+    seasons: Seasons
+    peak: float
+    """The sum of the seasons where it is nearest to a limit."""
+    scale: float = 1.0
+    """The factor of the seasons at their `start`."""
+    growth_per_second: float = 0.0
+    """The change of that factor."""
+
+    def at(self, times: Floats) -> Floats:
+        """Return the difference from the peak at `times`. Straight lines join the steps, as in a chart."""
+        start, step = self.seasons.start, self.seasons.step
+        earlier_steps = start + step * np.floor((times - start) / step)
+        earlier_values = self.seasons.at(earlier_steps)
+        changes = self.seasons.at(earlier_steps + step) - earlier_values
+        values = earlier_values + changes * (times - earlier_steps) / step
+        return np.asarray((values - self.peak) * np.maximum(0, self.scale + self.growth_per_second * (times - start)))
 
 
 @dataclass(frozen=True, eq=False)
@@ -51,7 +77,7 @@ class ForecastPath:
     """Ascending seconds since the epoch; shape (n,), where n is at least 1."""
     quantiles: Floats
     """The values from `LOW_95` to `HIGH_95`; shape (5, n)."""
-    seasons: Seasons | None = None
+    seasons: Seasons | Swing | None = None
     """The seasons that the path follows between its times. Without them, straight lines join its values."""
     bounds: tuple[float, float] = (-np.inf, np.inf)
     """The lowest and the highest value that the path can have."""
@@ -119,8 +145,9 @@ class ForecastPath:
         """Return when the median and each bound of the 80 % range first reach a limit, or None if none does."""
         nearer, farther = (HIGH_80, LOW_80) if limit.side == "upper" else (LOW_80, HIGH_80)
         path = self
-        if self.seasons is not None and self.seasons.cycles:
-            steps = np.arange(self.seasons.start, self.end, self.seasons.step)
+        seasons = self.seasons.seasons if isinstance(self.seasons, Swing) else self.seasons
+        if seasons is not None and seasons.cycles:
+            steps = np.arange(seasons.start, self.end, seasons.step)
             path = self.sampled(np.union1d(self.times, steps[steps > self.times[0]]))
         earliest, expected, latest = (path._first_time_at(limit, row) for row in (nearer, MEDIAN, farther))
         return None if earliest is None else Crossing(earliest=earliest, expected=expected, latest=latest)

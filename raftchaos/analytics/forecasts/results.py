@@ -86,7 +86,7 @@ def with_depletion(
         return _with_routine_cleanups(forecast, readings, limits) if len(model.cleanups) > 1 else forecast
     first = min(depletions, key=lambda depletion: depletion.time_left.expected)
     by_model = ForecastPath.of(forecast.points)
-    path = first.path(Seasons.of(decomposition_of(model, series)), by_model).sampled(by_model.times).clipped(bounds)
+    path = first.projected(Seasons.of(decomposition_of(model, series))).path(by_model, bounds).sampled(by_model.times)
     return replace(
         forecast,
         model=wording.method_name(ForecastMethod.PEAKS, forecast.model),

@@ -15,7 +15,7 @@ from raftchaos.analytics.forecasts.blocks import DAY, HOUR
 from raftchaos.analytics.forecasts.depletion import MIN_RISE, NoEstimate
 from raftchaos.analytics.forecasts.long_range import MIN_LONG_HISTORY, LongRangeForecast
 from raftchaos.analytics.forecasts.path import ForecastPath
-from raftchaos.analytics.forecasts.resource_path import Readings, find_depletion, short_of_limit
+from raftchaos.analytics.forecasts.resource_path import Depletion, Readings, find_depletion, short_of_limit
 from raftchaos.analytics.insights.assessed import Assessed
 from raftchaos.analytics.insights.metric_model import MetricModel, has_left_interval
 from raftchaos.analytics.results.views import (
@@ -82,8 +82,12 @@ def _corrected_path(model: MetricModel, insight: Insight, recent: Series, *, has
     return path
 
 
+def _warning_seconds(*, has_warning: bool) -> float:
+    return _HYSTERESIS * WARNING_SECONDS if has_warning else WARNING_SECONDS
+
+
 def _is_near(crossing: Crossing | None, now: float, *, has_warning: bool) -> bool:
-    seconds = _HYSTERESIS * WARNING_SECONDS if has_warning else WARNING_SECONDS
+    seconds = _warning_seconds(has_warning=has_warning)
     return crossing is not None and crossing.expected is not None and crossing.expected - now <= seconds
 
 
@@ -120,7 +124,8 @@ def _assess_limit(
 ) -> Assessed | NoEstimate:
     """Return the result with the time until one limit. A brief dip of the readings does not end a warning."""
     insight = result.insight
-    outcome = _with_depletion(result, model, limit, readings, has_warning=has_warning)
+    min_rise = MIN_RISE / _HYSTERESIS if has_warning else MIN_RISE
+    outcome = _with_depletion(result, model, find_depletion(readings, limit, min_rise), has_warning=has_warning)
     if not has_warning or (isinstance(outcome, Assessed) and outcome.insight.status.is_warning):
         return outcome
     until_peak = _until_latest_peak(readings, limit)
@@ -129,11 +134,12 @@ def _assess_limit(
         crossing = Crossing(earliest=insight.made_at, expected=insight.made_at, latest=None)
         at_limit = replace(insight, status=InsightStatus.APPROACHING, limit=limit, crossing=crossing)
         return Assessed.along(at_limit, result.path)
-    before_dip = _with_depletion(result, model, limit, until_peak, has_warning=True)
+    before_dip = find_depletion(until_peak, limit, min_rise)
     # A crossing within the hour is not kept, or it would be announced although the resource has just been freed.
-    if isinstance(before_dip, Assessed) and _seconds_left(before_dip) > IMMINENT_SECONDS:
-        return before_dip if before_dip.insight.status.is_warning else outcome
-    return outcome
+    if isinstance(before_dip, NoEstimate) or before_dip.trend_time - insight.made_at <= IMMINENT_SECONDS:
+        return outcome
+    kept = _with_depletion(result, model, before_dip, has_warning=True)
+    return kept if isinstance(kept, Assessed) and kept.insight.status.is_warning else outcome
 
 
 def _is_at_limit(insight: Insight, limit: Limit, latest_peak: float) -> bool:
@@ -144,28 +150,28 @@ def _is_at_limit(insight: Insight, limit: Limit, latest_peak: float) -> bool:
 
 
 def _with_depletion(
-    result: Assessed, model: MetricModel, limit: Limit, readings: Readings, *, has_warning: bool
+    result: Assessed, model: MetricModel, depletion: Depletion | NoEstimate, *, has_warning: bool
 ) -> Assessed | NoEstimate:
     """Return the result with the crossing and the path that the trend of the peaks gives for one limit."""
-    depletion = find_depletion(readings, limit, MIN_RISE / _HYSTERESIS if has_warning else MIN_RISE)
     if isinstance(depletion, NoEstimate):
         return depletion
     insight = result.insight
-    crossing = depletion.crossing
+    projection = depletion.projected(model.long_range.seasons)
+    crossing = projection.crossing
     if insight.status is not InsightStatus.BREACHED:
-        is_near = _is_near(crossing, insight.made_at, has_warning=has_warning)
+        # The trend decides, since the crossing jumps by a whole cycle when another peak becomes the first to reach it.
+        is_near = depletion.trend_time - insight.made_at <= _warning_seconds(has_warning=has_warning)
         insight = replace(insight, status=InsightStatus.APPROACHING if is_near else InsightStatus.UNCERTAIN)
     elif not crossing.is_exhaustion:
         return NoEstimate.NOT_RISING  # During a breach, only the time until the resource is full is still of interest.
-    seasons = model.long_range.seasons
     insight = replace(
         insight,
         method=ForecastMethod.PEAKS,
-        limit=limit,
+        limit=depletion.limit,
         crossing=crossing,
-        trend_per_hour=HOUR * depletion.per_second(seasons),
+        trend_per_hour=HOUR * projection.per_second,
     )
-    return Assessed.along(insight, depletion.path(seasons, result.path).clipped(model.descriptor.bounds))
+    return Assessed.along(insight, projection.path(result.path, model.descriptor.bounds))
 
 
 def _joined(history: Series, recent: Series, newest: Series | None) -> Readings:

@@ -85,6 +85,42 @@ def test_the_path_of_a_resource_keeps_its_seasons() -> None:
     assert insight.trend_per_hour == pytest.approx(3 / 24, rel=0.1)
 
 
+@pytest.mark.parametrize(
+    ("peak", "growth", "phase", "direction"), [(91, 2, 0.3, 1), (91, 2, 0.8, -1), (98.5, 3, 0.75, 1), (87.9, 1, 0.6, 1)]
+)
+def test_a_growing_nightly_peak_reaches_the_limit_at_night_and_leaves_the_days_alone(
+    peak: float, growth: float, phase: float, direction: int
+) -> None:
+    def usage(times: Floats) -> Floats:
+        days = times / DAY
+        return np.asarray(line(50)(times) + np.where((days - phase) % 1 < 1 / 12, peak - 50 + growth * days, 0))
+
+    limit = Limit(100 * direction, "upper" if direction > 0 else "lower", "objective")
+    insight, forecast = forecast_of(tracked(lambda times: direction * usage(times), limit=limit), 14 * 1440)
+    past = np.arange(-14 * DAY, 1.0, 300)
+    file = ExternalSeries("used", list(zip(NOW + past, direction * usage(past), strict=True)), None, ())
+    assert insight.crossing is not None
+    for points in (forecast.points, file.forecast(14 * DAY, [limit]).points):
+        path = ForecastPath.of(points)
+        truth = usage(path.times - NOW)
+        drawn = path.crossing(limit)
+        assert drawn is not None
+        assert drawn.earliest == pytest.approx(insight.crossing.earliest, abs=600)
+        assert drawn.expected == pytest.approx(insight.crossing.expected, abs=600)
+        assert drawn.expected == pytest.approx(path.times[np.argmax(truth >= 100)], abs=2 * 3600)
+        is_day = ((path.times - NOW) / DAY - phase + 1 / 24) % 1 > 1 / 6
+        assert direction * path.median[is_day] == pytest.approx(truth[is_day], abs=5)
+
+
+def test_a_leak_does_not_wait_for_the_peak_of_a_season() -> None:
+    def usage(times: Floats) -> Floats:
+        leak = 15 * np.maximum(0, times / 3600 + 3)
+        return np.asarray(line(40)(times) - 10 * np.cos(2 * np.pi * times / DAY) + leak)
+
+    insight, _ = forecast_of(tracked(usage))
+    assert insight.seconds_to_limit(NOW) == pytest.approx(1.6 * 3600, rel=0.3)
+
+
 def test_a_file_gets_the_time_of_the_alert() -> None:
     insight, _ = forecast_of(tracked(killed_leak))
     times = np.arange(-14 * DAY, 1.0, 300)
