@@ -226,7 +226,7 @@ def _judge_passed(position: CellPosition, report: TaskReport) -> tuple[CellOutco
         return CellOutcome.DEGRADED, CellFinding.SLOW_FAILOVER if is_instance_cut_off else None
     if has_instance_failed:
         if not is_instance_cut_off:
-            return CellOutcome.DEGRADED, CellFinding.ONLY_INSTANCE_DEGRADED
+            return CellOutcome.DEGRADED, CellFinding.ONLY_INSTANCE_DEGRADED if outside_checks else None
         # The instance serves these pages and was really gone, so the other instances have taken over.
         if outside_checks and all(_was_watching(report, probe) for probe in outside_checks):
             return CellOutcome.SURVIVED, None

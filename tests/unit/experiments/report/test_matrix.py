@@ -283,6 +283,8 @@ def test_an_instance_that_degrades_counts_unless_it_was_cut_off() -> None:
     assert judge_cell(CUT_OFF, report).outcome is CellOutcome.SURVIVED
     unwatched = replace(report, probes=(replace(report.probes[0], states=()), results))
     assert judge_cell(CUT_OFF, unwatched).outcome is CellOutcome.RESUMED
+    only_instance = judge_cell(DOWN, replace(report, probes=(results, *report.probes[1:-1])))
+    assert (only_instance.outcome, only_instance.finding) == (CellOutcome.DEGRADED, None)
 
 
 def with_reason(report: TaskReport, reason: AnyReason) -> TaskReport:
