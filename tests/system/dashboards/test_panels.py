@@ -39,6 +39,7 @@ UNCHANGED = {
     "raftchaos_process_restarts_total": "no process is killed but a main",
     "raftchaos_notifications_dropped_total": "a receiver that fails does so once",
     "raftchaos_audit_lines_lost_total": "the disk takes every line",
+    "raftchaos_schedule_skipping": "no schedule skips two runs in a row",
 }
 """The metrics that do not change in this scenario, each with the reason."""
 
