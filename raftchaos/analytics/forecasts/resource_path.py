@@ -132,7 +132,9 @@ class Projection(NamedTuple):
     def _rooms_at(self, times: Floats) -> Floats:
         """Return the distance of each quantile from the limit; shape (5, n)."""
         rooms = self.rooms[:, np.newaxis] - np.outer(self.paces, times - self.depletion.readings.times[-1])
-        return rooms if self.swing is None else rooms - self.depletion.limit.direction * self.swing.at(times)
+        if self.swing is not None:
+            rooms = rooms - self.depletion.limit.direction * self.swing.at(times)
+        return np.asarray(rooms)
 
     def _seconds_to_limit(self, row: int) -> float:
         """Return when a quantile first reaches the limit, which is within a cycle after its line does."""
