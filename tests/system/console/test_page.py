@@ -138,7 +138,7 @@ async def test_an_experiment_is_written_and_run(shared_shop: Shop, browser: Brow
     assert not await browser.value("document.body.innerText.includes('Run it')"), "nobody runs a text that is wrong"
     await browser.press("z", control=True)
     await browser.click("Run it on 3 nodes")
-    await browser.until("location.hash.startsWith('#/tasks/first-')")
+    await browser.until("location.hash.startsWith('#/tasks/draft-')")
     task = await browser.value("location.hash.split('/').at(-1)")
     view = await asyncio.to_thread(cluster.wait_task, task, 90)
     fault = view["steps"][0]["faults"][0]
