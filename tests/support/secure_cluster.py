@@ -53,3 +53,7 @@ def assert_join_refused(peer: PeerProcess, *phrases: str) -> None:
     for phrase in phrases:
         assert phrase in peer.output()
     assert "Traceback" not in peer.output()
+
+
+def ca_keys(peer: PeerProcess) -> list[Path]:
+    return list(peer.data.glob("identity/authority-*.key"))

@@ -31,6 +31,7 @@ _remove(
     r"|sched_[gs]et(scheduler|param|affinity)|sched_param|memfd_create|MFD_.*|eventfd.*|timerfd_.*|[gs]etres[ug]id"
     r"|.*xattr|getrandom|copy_file_range|waitid|unshare|setns",
 )
+os.process_cpu_count = os.cpu_count  # Python does the same on a system without `sched_getaffinity`.
 _remove(time, r"CLOCK_(BOOTTIME|TAI)|pthread_getcpuclockid")
 _remove(select, r"epoll|EPOLL.*|POLLRDHUP")
 _remove(signal, r"pidfd_send_signal|sigwaitinfo|sigtimedwait|SIGRTM..|SIGPWR")

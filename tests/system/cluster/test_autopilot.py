@@ -8,6 +8,7 @@ import signal
 from pathlib import Path
 
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
+from tests.support.secure_cluster import ca_keys
 
 
 def voters(peer: PeerProcess) -> list[str]:
@@ -22,10 +23,6 @@ def changes(peer: PeerProcess) -> list[tuple[str, str, str]]:
 
 def node_names(peer: PeerProcess) -> list[str]:
     return [node["name"] for node in peer.get("/api/v1/nodes")["nodes"]]
-
-
-def ca_keys(peer: PeerProcess) -> list[Path]:
-    return list(peer.data.glob("identity/authority-*.key"))
 
 
 def add_peer(cluster: Cluster, name: str, seed: PeerProcess, *options: str) -> PeerProcess:

@@ -8,6 +8,7 @@ import time
 import pytest
 
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
+from tests.support.secure_cluster import ca_keys
 
 
 @pytest.mark.parametrize("who", ["leader", "follower"])
@@ -46,6 +47,7 @@ def test_sigterm_while_it_starts_leaves_no_process(cluster: Cluster, seconds: fl
 
 def test_sigterm_while_it_waits_to_join(cluster: Cluster) -> None:
     cluster.start(2)
+    wait_until(lambda: all(map(ca_keys, cluster.running())), 15, "both peers can admit a node")
     cluster.leader().kill()
     survivor: PeerProcess = cluster.running()[0]
     joiner = cluster.add("node-3", survivor)
