@@ -46,11 +46,12 @@ def test_sigterm_while_it_starts_leaves_no_process(cluster: Cluster, seconds: fl
 
 
 def test_sigterm_while_it_waits_to_join(cluster: Cluster) -> None:
-    cluster.start(2)
-    wait_until(lambda: all(map(ca_keys, cluster.running())), 15, "both peers can admit a node")
+    cluster.start(3)
+    wait_until(lambda: all(map(ca_keys, cluster.running())), 30, "each voter can admit a node")
     cluster.leader().kill()
+    cluster.running()[0].kill()
     survivor: PeerProcess = cluster.running()[0]
-    joiner = cluster.add("node-3", survivor)
+    joiner = cluster.add("node-4", survivor)
     wait_until(joiner.data.exists, 15, "it has begun")
     wait_until((joiner.data / "identity.msgpack").exists, 15, "it asks")
     joiner.signal(signal.SIGTERM)
