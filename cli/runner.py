@@ -15,7 +15,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from raftchaos.cli.files import check_report, scenarios_of, write_run_report
 from raftchaos.cli.signals import CLEANUP_GRACE_SECONDS
@@ -46,7 +46,6 @@ if TYPE_CHECKING:
 
     TaskSubmission = Coroutine[Any, Any, list[TaskView]]
 
-T = TypeVar("T")
 _END_TIMEOUT_SECONDS: Final = 60.0
 """The time to wait for a cancelled task to end after its faults are reverted. Its end hooks may still have to run."""
 _UNCONFIRMED_END_SECONDS: Final = 2.0

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from typing import Any, Final
+from typing import Final
 
 from raftchaos.common.errors import Refused, Unreachable
 from raftchaos.common.identity.certificates import der_fingerprint
@@ -44,7 +44,7 @@ async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, no
         reason = explain_tls_error(error, now) or getattr(error, "strerror", None) or "no response in time"
         raise Unreachable(f"{host}:{port}: {reason}", hint="--join takes the API address of a live peer") from error
     try:
-        chain = _unverified_chain(writer.get_extra_info("ssl_object"))
+        chain = writer.get_extra_info("ssl_object").get_unverified_chain()
     finally:
         writer.transport.abort()
     for certificate in chain:
@@ -57,16 +57,3 @@ async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, no
         "put that fingerprint after the @ in your API token, and create a new join token; "
         "otherwise another server is intercepting the connection",
     )
-
-
-def _unverified_chain(connection: Any) -> list[bytes]:
-    """Return all certificates that the server sent, as DER.
-
-    Before Python 3.13, `get_unverified_chain` is available only on the private `_sslobj`.
-    """
-    get_chain = getattr(connection, "get_unverified_chain", None) or connection._sslobj.get_unverified_chain
-    chain = get_chain() or []
-    return [
-        bytes(certificate) if isinstance(certificate, bytes) else ssl.PEM_cert_to_DER_cert(certificate.public_bytes())
-        for certificate in chain
-    ]

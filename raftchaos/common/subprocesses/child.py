@@ -209,7 +209,6 @@ async def _wait_or_kill(process: asyncio.subprocess.Process, timeout: float) -> 
         process.kill()
         await process.wait()
     except asyncio.CancelledError:
-        # Before Python 3.11.3, an expired timeout in a task that is already cancelled also ends up here.
         process.kill()
         await process.wait()
         raise

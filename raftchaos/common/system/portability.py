@@ -210,8 +210,7 @@ def tcp_connections() -> list[TcpConnection]:
     connections = []
     for process in psutil.process_iter():  # On macOS, only root may ask for all sockets at once.
         with contextlib.suppress(psutil.Error):
-            # psutil 6 has renamed the method.
-            rows = process.net_connections("tcp") if psutil.version_info >= (6,) else process.connections("tcp")
+            rows = process.net_connections("tcp")
             connections += [TcpConnection(row.laddr, row.raddr, row.status, process.pid) for row in rows]
     return connections
 
