@@ -79,7 +79,7 @@ coverage: $(READY)
 
 soak: $(READY)
 	$(PYTEST) -q -n auto --timeout 0 --runs 50 -m simulation tests/unit/experiments/validation/test_generated_documents.py
-	$(PYTEST) -q -n auto --seeds 0-9999 tests/unit/cluster/consensus/test_safety.py tests/simulation/test_seeds.py
+	$(PYTEST) -q -n auto --seeds 0-9999 tests/unit/raft/test_safety.py tests/simulation/test_seeds.py
 	$(PYTEST) -v --runs 20 tests/system/cluster/test_modes.py -k the_leader_dies
 	RAFTCHAOS_TORTURE_MINUTES=10 $(PYTEST) -q -s tests/system/torture/test_torture.py
 	.ci/run soak
@@ -147,9 +147,9 @@ pictures: $(READY)
 	$(INSTALL) pillow
 	$(BIN)/python -m tests.system.console.pictures
 
-# Peers serve raftchaos/peer/console/static, which is committed, so you need npm only to change the console.
+# Peers serve raftchaos/api/console/static, which is committed, so you need npm only to change the console.
 console:
-	cd raftchaos/peer/console/source && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
+	cd raftchaos/api/console/source && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
 
 clean:
 	rm -rf $(VENV) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

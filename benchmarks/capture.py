@@ -14,9 +14,9 @@ from typing import Final
 
 from raftchaos.capture.process import ProcessOptions, start_process
 from raftchaos.capture.session import Capture
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.peer.local_peer import PeerProcess
+from raftchaos.peer.local.local_peer import PeerProcess
 
 _CLIENT: Final = """
 import socket, statistics, sys, time

@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Any
 import uvloop
 
 from benchmarks.report import quantiles
-from raftchaos.cluster.consensus.replica import Replica, ReplicaConfig
+from raftchaos.raft.replica import Replica, ReplicaConfig
 
 if TYPE_CHECKING:  # Earlier builds keep this class in another module.
-    from raftchaos.cluster.replicated_log import CommittedEntry
+    from raftchaos.raft.replicated_log import CommittedEntry
 
 PAYLOAD = b"x" * 200
 TIMEOUT = 10.0

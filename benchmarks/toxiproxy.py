@@ -26,7 +26,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.peer.local_peer import LoggedProcess, PeerProcess
+from raftchaos.peer.local.local_peer import LoggedProcess, PeerProcess
 
 PROXIES = 150
 _PROXY = {"name": "web", "listen": "127.0.0.1:0", "upstream": "127.0.0.1:9"}

@@ -2,7 +2,7 @@
 
     python benchmarks/verdicts.py [--runs 2000] [--only false|delays|hiccups|well]
 
-It runs `experiments/evaluation/expectations.py` on simulated traffic, with the expectation that at most 1 % of requests
+It runs `verdicts/evaluation/expectations.py` on simulated traffic, with the expectation that at most 1 % of requests
 fail.
 """
 
@@ -21,10 +21,10 @@ from numpy.typing import NDArray
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from benchmarks.report import machine, show, table
-from raftchaos.experiments.evaluation.expectations import expectations_for
-from raftchaos.experiments.evaluation.sequential_test import ALPHA, DEFAULT_MAX_OUTAGE_SECONDS
-from raftchaos.experiments.evaluation.window_stats import Measurement
 from raftchaos.probes.spec.resolved import ResolvedProbe
+from raftchaos.verdicts.evaluation.expectations import expectations_for
+from raftchaos.verdicts.evaluation.sequential_test import ALPHA, DEFAULT_MAX_OUTAGE_SECONDS
+from raftchaos.verdicts.evaluation.window_stats import Measurement
 
 Array = NDArray[np.float64]
 ALLOWED_ERROR_SHARE = 0.01
@@ -37,7 +37,7 @@ RNG = np.random.default_rng(7)
 
 
 class ExpectationMonitor:
-    """The leader's evaluation of a limit on errors during a step (`experiments/evaluation/expectations.py`)."""
+    """The leader's evaluation of a limit on errors during a step (`verdicts/evaluation/expectations.py`)."""
 
     def __init__(self, hiccup: int = DEFAULT_MAX_OUTAGE_SECONDS) -> None:
         probe = ResolvedProbe("shop", "traffic", {}, {"maxErrorRate": ALLOWED_ERROR_SHARE}, max_outage_seconds=hiccup)

@@ -6,21 +6,12 @@ Modules defer slow imports to the functions that need them, because imports take
 
 - `main` is the root group. It loads commands on demand and turns errors into exit codes.
 - `commands` has one module for each top-level command, and `views` formats their output.
-- `options`, `timeparse` and `completion` parse and complete arguments; `init_prompts` asks the questions of `init`.
-- `connection` calls a peer, and `contexts` stores the credentials for those calls.
-- `series_source`, `prometheus_series` and `series_results` load and analyze the series that `analytics` is given.
-- `prometheus_server` lets a command query Prometheus without a peer.
-- `files` reads experiments and writes reports; `csv_input` reads time series, and `csv_scores` writes their scores.
-- `runner` submits experiments, waits for them, and cancels them when the command is interrupted.
+- `options`, `timeparse` and `completion` parse and complete arguments, and `passwords` reads a password.
+- `init`, `scan`, `series` and `tasks` have the options and the output that several commands share.
+- `peers` finds a peer and calls it.
+- `files` reads experiments and writes reports, and `csv_input` reads time series.
 - `captured_command` runs the program of `raftchaos exec` in the foreground.
-- `local_peer` starts a peer in the background for a user who has no cluster.
-- `passwords` reads the password for the service under test.
-- `signals` lets a command clean up after Ctrl-C.
-- `project` finds the peer of the current project.
-- `error_text` formats errors, and `hints` suggests what to correct when an experiment was inconclusive.
-- `scan_options` turns the options of a scan into its plan.
-- `scan_run`, `scan_config`, `scan_files` and `scan_replay` run a scan and keep its settings and accepted findings.
-- `onboarding` has the logic of `raftchaos init` and `raftchaos doctor`.
+- `error_text` formats errors, and `signals` lets a command clean up after Ctrl-C.
 - `demo` has the programs behind `raftchaos demo`, and `mcp` the server for AI assistants.
 
 The files are in `cli/` at the top of the repository, where they are easy to find. The symbolic link `raftchaos/cli`

@@ -19,7 +19,7 @@ from raftchaos.capture.supervisor import FORWARDED_SIGNALS, become_subreaper
 from raftchaos.capture.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
 from raftchaos.cli.compose_options import STEP_DESCRIPTIONS
 from raftchaos.cli.signals import SIGNAL_EXIT_BASE, cancel_on_signal
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 
 _UNREMARKABLE_REASONS: Final = (UntouchedReason.OWN_PROCESS, UntouchedReason.RAFTCHAOS)
 

@@ -16,7 +16,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.client import Client
+    from raftchaos.client.api_client import Client
 
 _COMPLETION_TIMEOUT_SECONDS: Final = 1.5
 """The longest time that the user has to wait after pressing Tab."""
@@ -68,7 +68,7 @@ def _completer(fetch_names: Callable[[Client], Awaitable[Iterable[str]]]) -> Cal
     """
 
     def complete(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-        from raftchaos.cli.connection import call_peer
+        from raftchaos.cli.peers.connection import call_peer
 
         async def request(client: Client) -> Iterable[str]:
             async with asyncio.timeout(_COMPLETION_TIMEOUT_SECONDS):

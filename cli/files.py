@@ -15,7 +15,7 @@ import stat
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
@@ -28,10 +28,10 @@ from raftchaos.common.system.files import read_bytes, read_regular_file
 from raftchaos.reports.formats import format_for_path
 
 if TYPE_CHECKING:
-    from raftchaos.experiments.report.junit import MissingReport
-    from raftchaos.experiments.results.dependency_matrix import CellPosition, MatrixCell
-    from raftchaos.experiments.results.report import TaskReport
+    from raftchaos.experiments.dependency_matrix import MatrixCell
     from raftchaos.experiments.validation.loader import Document
+    from raftchaos.verdicts.report.junit import MissingReport
+    from raftchaos.verdicts.results.report import TaskReport
 
 _SKIP_REASONS = {
     SkipReason.OTHER_DOCUMENT: "which has neither the apiVersion nor the kind of a raftchaos document",
@@ -136,7 +136,7 @@ def _warn_about_weak_probes(documents: Iterable[Document]) -> None:
 
 def _reject_peer_config(texts: Iterable[tuple[str, bytes]]) -> None:
     """Raise `UsageError` if a file is a peer's configuration, which `raftchaos init` writes beside the experiments."""
-    from raftchaos.peer.config import read_config
+    from raftchaos.node.config import read_config
 
     for file in (Path(name) for name, text in texts if API_GROUP_MARKER not in text):
         try:
@@ -161,29 +161,11 @@ def _parse_settings(settings: Sequence[str]) -> dict[str, str]:
     return {name: text for name, _, text in pairs}
 
 
-def scenarios_of(orchestration: Document, documents: Sequence[Document]) -> list[dict[str, Any]]:
-    """Return the scenarios and experiments in `documents` that are used as steps by the experiment `orchestration`."""
-    from raftchaos.experiments.validation.document import referenced_documents
-
-    return [dict(document.data) for document in referenced_documents(orchestration, documents)]
-
-
 def experiments_of(documents: Sequence[Document]) -> list[Document]:
     """Return the experiments to run, which are those that no other experiment uses as a step."""
     from raftchaos.experiments.validation.document import top_level_experiments
 
     return top_level_experiments(documents)
-
-
-def matrix_positions(documents: Iterable[Document]) -> dict[str, CellPosition]:
-    """Return the position in the dependency matrix of each experiment that has one, by the experiment's name."""
-    from raftchaos.experiments.results.dependency_matrix import CellPosition
-
-    return {
-        document.name: position
-        for document in documents
-        if (position := CellPosition.from_annotations(document.data["metadata"].get("annotations") or {}))
-    }
 
 
 def _read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
@@ -298,7 +280,7 @@ def check_report(file: Path, report_format: str | None = None) -> None:
 
 def report_text(reports: Sequence[TaskReport | MissingReport], report_format: str) -> str:
     """Render reports in the given format. In Markdown, suggested commands get the current `--peer` option."""
-    from raftchaos.experiments.report import render_reports
+    from raftchaos.verdicts.report import render_reports
 
     text = render_reports(*reports, form=report_format)
     return add_peer_option(text) if report_format == "markdown" else text
@@ -317,7 +299,7 @@ def write_run_report(reports: Sequence[TaskReport | MissingReport], matrix: Sequ
     if not matrix:
         write_reports(reports, file)
         return
-    from raftchaos.experiments.report.matrix import formats
+    from raftchaos.dependency_table import formats
 
     report_format = format_for_path(file)
     text = formats.render(matrix, reports, report_format)

@@ -13,33 +13,7 @@ To use raftchaos from Python, start with one of these:
 - `raftchaos.testing` injects faults from pytest.
 - `ChaosAnalytics` records events, and `AdvancedAnalyticsEngine` analyzes them.
 
-The code has two halves on a shared base. Neither half imports the other, and each package imports only from those
-listed before it. The base:
-
-- `common` has the building blocks: errors, schemas, records, networking, identity and child processes.
-- `probes` checks a service and sends load to it.
-- `proxy` relays traffic and injects faults into it.
-- `capture` routes the connections of an unchanged program through proxies.
-- `reports` writes HTML, Markdown, JUnit and JSON.
-
-The scan's half:
-
-- `scan` finds the weaknesses of a service by injecting a fault at each of its calls. It needs no peer.
-
-The cluster's half:
-
-- `faults` injects the faults of a node, and guarantees that they end.
-- `analytics` records metrics and analyzes them.
-- `experiments` validates documents, reaches verdicts and describes them in reports.
-- `cluster` replicates the state with Raft, and plans the tasks.
-- `monitoring` has the metrics, dashboards and notifications.
-- `operator` runs experiments that are defined as Kubernetes resources.
-- `peer` wires the parts into a running server.
-- `testing` injects faults from a test suite.
-
-The entry points build on them: `cli` (the command line), `coordinator` and `pytest_plugin`.
-
-`docs/explanations/architecture.md` describes the design, and `docs/reference/glossary.md` is the glossary.
+`docs/explanations/architecture.md` is the map of the packages, and `docs/reference/glossary.md` is the glossary.
 """
 
 from typing import TYPE_CHECKING, Any
@@ -49,7 +23,7 @@ from raftchaos._version import VERSION as __version__
 if TYPE_CHECKING:
     from raftchaos.analytics.engine import AdvancedAnalyticsEngine
     from raftchaos.analytics.recording.store import ChaosAnalytics
-    from raftchaos.cluster.client import Client
+    from raftchaos.client.api_client import Client
     from raftchaos.coordinator import DistributedCoordinator, OrchestratedScenario, ScenarioStep
 
 __all__ = [
@@ -65,7 +39,7 @@ __all__ = [
 _LAZY_IMPORTS = {
     "AdvancedAnalyticsEngine": "raftchaos.analytics.engine",
     "ChaosAnalytics": "raftchaos.analytics.recording.store",
-    "Client": "raftchaos.cluster.client",
+    "Client": "raftchaos.client.api_client",
     "DistributedCoordinator": "raftchaos.coordinator",
     "OrchestratedScenario": "raftchaos.coordinator",
     "ScenarioStep": "raftchaos.coordinator",

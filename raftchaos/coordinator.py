@@ -18,11 +18,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
-from raftchaos.cluster.client import Client
-from raftchaos.cluster.messages.cluster import NodeView
+from raftchaos.client.api_client import Client
+from raftchaos.client.messages.cluster import NodeView
 from raftchaos.common.errors import HostEnvironmentError, UsageError
-from raftchaos.experiments.results.tasks import TaskView
-from raftchaos.peer.local_peer import READY_TIMEOUT, PeerProcess
+from raftchaos.peer.local.local_peer import READY_TIMEOUT, PeerProcess
+from raftchaos.verdicts.results.tasks import TaskView
 
 Json = dict[str, Any]
 _POLL_INTERVAL_SECONDS = 0.1

@@ -24,27 +24,27 @@ from msgspec import inspect
 from raftchaos.analytics.analyst.protocol import Observation
 from raftchaos.analytics.recording.gauges import RecordedFileSystem
 from raftchaos.analytics.recording.store import ChaosAnalytics, KnownFault
-from raftchaos.cluster.consensus.entries import Call, MemberChange
-from raftchaos.cluster.consensus.storage.hard_state import HardState
-from raftchaos.cluster.consensus.storage.snapshot import Snapshot
-from raftchaos.cluster.consensus.storage.wal import Batch, LogHeader
-from raftchaos.cluster.messages.access import AuditLine
+from raftchaos.cluster.state.cluster_state import HaltRecord
+from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.cluster.state_machine import commands, snapshot
+from raftchaos.cluster.state_machine.audit import AuditLine
 from raftchaos.cluster.state_machine.backup import Backup
-from raftchaos.cluster.state_machine.state import HaltRecord
-from raftchaos.cluster.state_machine.task_summary import FinishedTask
-from raftchaos.cluster.task_records.task_history import TaskRecord
 from raftchaos.common.identity.address_book import AddressBook
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.records import checksummed, formats
 from raftchaos.faults.journal import plan
 from raftchaos.faults.journal import records as journal_records
 from raftchaos.faults.spec.registry import FAULTS
-from raftchaos.peer.agent.data_directory import StoredIdentity
-from raftchaos.peer.agent.proxy_config import ProxyConfig
-from raftchaos.peer.lifecycle.residence import Residence
+from raftchaos.node.data_directory import StoredIdentity
+from raftchaos.node.joining.residence import Residence
+from raftchaos.node.proxies.proxy_config import ProxyConfig
 from raftchaos.probes import catalog
 from raftchaos.proxy.spec.proxy_spec import AnnouncedServers
+from raftchaos.raft.entries import Call, MemberChange
+from raftchaos.raft.storage.hard_state import HardState
+from raftchaos.raft.storage.snapshot import Snapshot
+from raftchaos.raft.storage.wal import Batch, LogHeader
+from raftchaos.verdicts.task_records.task_history import TaskRecord
 
 PINS = Path(__file__).parent / "data" / "schemas"
 

@@ -23,7 +23,8 @@ import psutil
 from benchmarks.processes import cpu, pss_mib
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
-from raftchaos.cluster.client import Client, Credentials
+from raftchaos.client.api_client import Client
+from raftchaos.client.endpoints import Credentials
 from raftchaos.common.errors import NotFound
 from tests.support.processes.cluster_driver import Cluster, PeerProcess
 from tests.support.services.prometheus_server import DAY, PrometheusServer, SeriesFunction

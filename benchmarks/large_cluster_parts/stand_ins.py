@@ -37,14 +37,14 @@ from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.selection.follower import Follower
 from raftchaos.faults.selection.model import Selection, Traffic
 from raftchaos.faults.selection.resolver import ServiceResolver
-from raftchaos.peer.agent.agent import Agent
-from raftchaos.peer.agent.capability_check import CapabilityChecker
-from raftchaos.peer.agent.context import PeerContext
-from raftchaos.peer.agent.halts import LocalHalts
-from raftchaos.peer.agent.lease_renewer import LeaseRenewer
-from raftchaos.peer.dependency_lookup import DependencyLookup
-from raftchaos.peer.service_catalog import InventoryPublisher
-from raftchaos.peer.service_lookup import ServiceLookup
+from raftchaos.node.agent.agent import Agent
+from raftchaos.node.agent.capability_check import CapabilityChecker
+from raftchaos.node.agent.halts import LocalHalts
+from raftchaos.node.agent.lease_renewer import LeaseRenewer
+from raftchaos.node.context import PeerContext
+from raftchaos.node.services.dependency_lookup import DependencyLookup
+from raftchaos.node.services.service_catalog import InventoryPublisher
+from raftchaos.node.services.service_lookup import ServiceLookup
 from tests.support.analytics.insights import filling_disk
 
 SERVERS_PER_HOST = 10

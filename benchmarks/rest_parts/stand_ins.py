@@ -21,18 +21,18 @@ import uvloop
 
 from raftchaos._version import VERSION
 from raftchaos.analytics.results.views import Insight, NodeWarnings
-from raftchaos.cluster.log_clock import LogClock
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.context import PeerContext
-from raftchaos.peer.agent.data_directory import DataDirectory
-from raftchaos.peer.agent.lease_renewer import LeaseRenewer
-from raftchaos.peer.agent.registration import Registration
-from raftchaos.peer.config import PeerSettings
-from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.node.agent.lease_renewer import LeaseRenewer
+from raftchaos.node.agent.registration import Registration
+from raftchaos.node.config import PeerSettings
+from raftchaos.node.context import PeerContext
+from raftchaos.node.data_directory import DataDirectory
+from raftchaos.node.log_clock import LogClock
+from raftchaos.node.security.identity import PeerIdentity
 
-IS_0_3_0 = importlib.util.find_spec("raftchaos.peer.lifecycle.join") is None
+IS_0_3_0 = importlib.util.find_spec("raftchaos.node.joining.join") is None
 joining = importlib.import_module(f"raftchaos.peer.lifecycle.{'membership' if IS_0_3_0 else 'join'}")
 
 
@@ -81,8 +81,8 @@ async def add_observer(
     registration = Registration(peer, describe=lambda: command, clean=lambda: True)
     group.create_task(lease_renewer.run())
     if not IS_0_3_0:
-        from raftchaos.peer.agent.state_comparison import StateComparison
-        from raftchaos.peer.health.reports import HealthReports
+        from raftchaos.node.agent.state_comparison import StateComparison
+        from raftchaos.node.health.reports import HealthReports
 
         report = NodeWarnings(
             node=name,

@@ -2,7 +2,7 @@
 
 - `anomalies`, `insights` and `health` show what a peer has computed from its recorded metrics.
 - `impact` shows how a task changed these metrics.
-- `decompose`, `trend`, `forecast` and `anomalies` analyze series; see `raftchaos.cli.series_source`.
+- `decompose`, `trend`, `forecast` and `anomalies` analyze series; see `raftchaos.cli.series.source`.
 - `detect` gives each row of a CSV file an anomaly score.
 """
 
@@ -24,11 +24,11 @@ from msgspec.structs import replace
 from raftchaos.analytics.results.recorded_metrics import format_number, is_recorded, metric_label, unit_of
 from raftchaos.analytics.results.views import AnomalyType, InsightStatus, Limit, NoInsightReason
 from raftchaos.cli.completion import complete_task, with_task_id
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.csv_input.options import notation_options
 from raftchaos.cli.options import CommandGroup, client_options
-from raftchaos.cli.series_results import SeriesResult, analyze_each
-from raftchaos.cli.series_source import NODE_OPTION, SeriesSource, series_options
+from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.series.results import SeriesResult, analyze_each
+from raftchaos.cli.series.source import NODE_OPTION, SeriesSource, series_options
 from raftchaos.cli.timeparse import format_span, span_seconds
 from raftchaos.cli.views.objective_insights import analysis_parts, overview_lines
 from raftchaos.cli.views.output import checked_stdout, escape, format_utc, show, table, to_builtins
@@ -513,7 +513,7 @@ def detect(file: Path, output_file: Path | None, notation: Notation) -> None:
       raftchaos analytics detect requests.csv --output-file scores.csv
     """
     from raftchaos.cli.csv_input.series import check_single_series, read_file
-    from raftchaos.cli.csv_scores import write_scores
+    from raftchaos.cli.series.csv_scores import write_scores
 
     all_series = read_file(str(file), notation)
     for series in all_series:

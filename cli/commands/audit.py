@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import click
 
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, format_utc, format_value, show, table
 from raftchaos.common import limits
 from raftchaos.common.text import clip

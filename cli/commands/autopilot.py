@@ -6,8 +6,8 @@ import time
 
 import click
 
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.autopilot import change_lines, settings_table
 from raftchaos.cli.views.output import show
 from raftchaos.common import limits
@@ -58,7 +58,7 @@ def configure(voters: int | None, remove_after: float | None, enabled: bool | No
       raftchaos autopilot set --voters 5 --remove-after 2h
       raftchaos autopilot set --off
     """
-    from raftchaos.cluster.messages.autopilot import AutopilotBody
+    from raftchaos.client.messages.autopilot import AutopilotBody
 
     if voters is None and remove_after is None and enabled is None:
         raise UsageError("found no setting to change", hint="give --voters, --remove-after, --on or --off")

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, print_note, show
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.client import Client
+    from raftchaos.client.api_client import Client
 
 
 @click.command("backup")
@@ -36,7 +36,7 @@ def command(file: Path, strong: bool, peers: str, output: str) -> None:
 
     stale_reason, data = call_peer(peers, request, warn_if_stale=False)
 
-    from raftchaos.peer.lifecycle.recovery import write_backup
+    from raftchaos.peer.recovery.offline import write_backup
 
     backup = write_backup(file, data)
     summary = {

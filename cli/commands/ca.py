@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, show
 
 

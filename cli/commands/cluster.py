@@ -90,8 +90,8 @@ def join(addresses: tuple[str, ...], token_file: IO[str] | None, output: str, **
       raftchaos cluster join 10.0.0.1:7480 10.0.0.2:7480 --token-file /run/join-token
     """
     from raftchaos.common.identity.tokens import parse_join_token
-    from raftchaos.peer.config import split_addresses
-    from raftchaos.peer.lifecycle.start import JOIN_TOKEN_VARIABLE
+    from raftchaos.node.config import split_addresses
+    from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
     from raftchaos.peer.system_service.enrolling import enroll
 
     variable_text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")  # No child process inherits it.

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import peer_option
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import emit
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.address import is_loopback, parse_address
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.client import Client
+    from raftchaos.client.api_client import Client
 
 
 @click.command("console")
@@ -46,7 +46,7 @@ def command(listen: str, no_browser: bool, peers: str) -> None:
         )
 
     async def serve(client: Client) -> None:
-        from raftchaos.peer.console.server import ConsoleServer
+        from raftchaos.api.console.server import ConsoleServer
 
         session = await client.session()
         server = ConsoleServer(client)

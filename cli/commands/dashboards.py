@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, format_utc, print_note, show
 from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.common.network.address import parse_address

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from raftchaos.cli.demo.demonstration import DemoOutcome
     from raftchaos.cli.demo.events import DemoEvent
     from raftchaos.cli.demo.failover import Failover
-    from raftchaos.experiments.results.tasks import TaskView
     from raftchaos.faults.results.service_map import ServiceLink
+    from raftchaos.verdicts.results.tasks import TaskView
 
 
 @click.command("demo")
@@ -53,7 +53,7 @@ def _run_demo(*, prints_results: bool) -> DemoOutcome:
 
     from raftchaos.cli.demo.demonstration import Demonstration
     from raftchaos.cli.demo.events import Progress
-    from raftchaos.peer.local_peer import kill_marked
+    from raftchaos.peer.local.local_peer import kill_marked
 
     started_at = time.monotonic()
 
@@ -91,8 +91,8 @@ def event_parts(event: DemoEvent) -> list[RenderableType]:
     from raftchaos.cli.demo.events import Part, ScanEnded, ScanLeftOut, ServiceMap
     from raftchaos.cli.demo.failover import Failover
     from raftchaos.cli.views.scan import scan_parts
-    from raftchaos.cluster.messages.cluster import ClusterStatus
-    from raftchaos.experiments.results.tasks import TaskView
+    from raftchaos.client.messages.cluster import ClusterStatus
+    from raftchaos.verdicts.results.tasks import TaskView
 
     headings = {Part.WATCH: "Watch a system", Part.TEST: "Test a running system", Part.SCAN: "Scan a service"}
     match event:
@@ -128,7 +128,7 @@ def _forecast_line(forecast: Forecast) -> str:
 def _verdict_parts(task: TaskView) -> list[RenderableType]:
     from raftchaos.cli.views.task import latency_part
     from raftchaos.common.verdict import Verdict
-    from raftchaos.experiments.results.explanations import explain_verdict
+    from raftchaos.verdicts.wording.explanations import explain_verdict
 
     verdict_line = f"{colorize(task.verdict)}: {escape(explain_verdict(task))}"
     if task.verdict is not Verdict.PASSED or task.service is None:

@@ -8,9 +8,9 @@ import sys
 import click
 
 from raftchaos.cli import AUTO_PEER
-from raftchaos.cli.connection import call_peer
-from raftchaos.cli.contexts import credentials_for
 from raftchaos.cli.options import client_options
+from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.peers.contexts import credentials_for
 from raftchaos.cli.views.output import print_note, show
 from raftchaos.cli.views.service_map import service_map_view
 from raftchaos.common.errors import Unreachable

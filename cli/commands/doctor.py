@@ -16,16 +16,16 @@ import click
 
 from raftchaos.capture.compose.options import ComposeOptions, has_compose_file
 from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
-from raftchaos.cli.contexts import credentials_for, require_addresses
 from raftchaos.cli.options import client_options, is_peer_named
+from raftchaos.cli.peers.contexts import credentials_for, require_addresses
 from raftchaos.cli.views.output import colorize, escape, show, table
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, Unreachable
 from raftchaos.common.identity.unix_socket import find_socket, local_peers
 from raftchaos.common.network.address import HTTP_PREFIX
-from raftchaos.peer.config import peer_settings, read_config
+from raftchaos.node.config import peer_settings, read_config
 
 if TYPE_CHECKING:
-    from raftchaos.cli.onboarding.preflight import PreflightCheck
+    from raftchaos.peer.local.preflight import PreflightCheck
 
 _PEER_TIMEOUT_SECONDS: Final = 2.0
 _AFFECTED_WITHOUT_PEER: Final = ("commands that contact it",)
@@ -53,7 +53,7 @@ def command(config: Path | None, compose: str, compose_options: str, docker_host
       raftchaos doctor --config chaos/peer.yaml
       raftchaos doctor --compose shop
     """
-    from raftchaos.cli.onboarding.preflight import PreflightCheck, check_disk, check_machine
+    from raftchaos.peer.local.preflight import PreflightCheck, check_disk, check_machine
 
     service = parse_compose_options(compose, compose_options, docker_host)
     config_values = read_config(config) if config is not None else {}
@@ -105,7 +105,7 @@ async def _check_compose(options: ComposeOptions) -> PreflightCheck:
     from raftchaos.capture.compose.project import Project
     from raftchaos.capture.compose.session import running_originals
     from raftchaos.capture.compose.sidecar_client import check_sidecar, sidecar_image
-    from raftchaos.cli.onboarding.preflight import PreflightCheck
+    from raftchaos.peer.local.preflight import PreflightCheck
 
     name = "Docker Compose"
     try:
@@ -136,8 +136,8 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Prefl
         required: Whether an unreachable peer counts as a failure. This is true for peers that the user named.
         start_command: The command to suggest for starting the peer.
     """
-    from raftchaos.cli.onboarding.preflight import PreflightCheck
-    from raftchaos.cluster.client import Client
+    from raftchaos.client.api_client import Client
+    from raftchaos.peer.local.preflight import PreflightCheck
 
     check_name = f"peer {address}"
     _, credentials = credentials_for(address, allow_fallback=False)

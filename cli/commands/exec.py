@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final, NoReturn
 import click
 
 from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import peer_option
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.address import (
     describe_address_change,
@@ -27,7 +27,7 @@ from raftchaos.common.network.address import (
 )
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.messages.faults import ProxyView
+    from raftchaos.client.messages.faults import ProxyView
 
 
 _SHARED_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
@@ -80,7 +80,7 @@ def command(
     """
     from raftchaos.capture.unavailable import CaptureUnavailable
     from raftchaos.cli.captured_command import exit_like, note, run_captured, run_compose_service
-    from raftchaos.cli.local_peer import ensure_peer
+    from raftchaos.cli.peers.local_peer import ensure_peer
 
     service = parse_compose_options(compose, compose_options, docker_host, program)
     if service is None and not program:

@@ -13,28 +13,28 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from raftchaos.cli.completion import complete_fault_type, complete_node, complete_task
-from raftchaos.cli.connection import call_peer, name_remote_cluster
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds, output_option, parse_value
-from raftchaos.cli.stop_task import stop_task
-from raftchaos.cli.task_reports import report_to_show
+from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
+from raftchaos.cli.tasks.stop_task import stop_task
+from raftchaos.cli.tasks.task_reports import report_to_show
 from raftchaos.cli.views.dry_run import preview_parts
 from raftchaos.cli.views.output import escape, show, table, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.cli.views.task import task_exit_code, task_parts
+from raftchaos.cluster.state.unconfirmed import UnconfirmedStatus, node_names
 from raftchaos.common.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.common.system.files import absolute_path
 from raftchaos.common.text import format_names
-from raftchaos.experiments.results.unconfirmed import UnconfirmedStatus, node_names
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.client import Client
-    from raftchaos.experiments.results.tasks import TaskView
-    from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
+    from raftchaos.client.api_client import Client
+    from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
     from raftchaos.faults.journal.offline_revert import OfflineRevertResult
+    from raftchaos.verdicts.results.tasks import TaskView
 
 Json = dict[str, Any]
 _EXIT_NODE_UNREACHABLE = 4
@@ -308,7 +308,7 @@ def _revert_offline(data_dir: Path | None, output: str) -> int:
         # The folders are named, because the peer that the user means may belong to another user.
         lines.append(f"there were no active faults in {escape(', '.join(map(str, outcomes)))}")
     # This comes last, so that neither the import nor a frozen peer delays a revert.
-    from raftchaos.cli.other_members import ask_about_other_nodes
+    from raftchaos.cli.peers.other_members import ask_about_other_nodes
 
     other_nodes = ask_about_other_nodes(outcomes)
     if live_faults := [fault for fault in other_nodes.faults if fault.status is UnconfirmedStatus.LIVE]:
@@ -364,8 +364,8 @@ async def _only_node(client: Client) -> tuple[str, ...]:
 
 
 async def _inject(client: Client, document: Json, *, wait: bool) -> TaskView:
-    from raftchaos.cli.runner import submit_and_wait
     from raftchaos.cli.signals import cancel_on_signal
+    from raftchaos.cli.tasks.runner import submit_and_wait
 
     async def submit() -> list[TaskView]:
         return [await _with_short_error_paths(client.submit(document))]

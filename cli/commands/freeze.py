@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, format_local, show, table
 from raftchaos.common.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
-    from raftchaos.cluster.messages.schedules import FreezeView
+    from raftchaos.client.messages.schedules import FreezeView
 
 LOCAL_TIME = click.DateTime(["%Y-%m-%dT%H:%M", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
 

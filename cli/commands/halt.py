@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 import click
 
 from raftchaos.cli import AUTO_PEER
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options, is_peer_named
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, print_note, show
 from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
 from raftchaos.common.errors import RaftchaosError, RevertFailed, Unreachable
@@ -23,9 +23,9 @@ from raftchaos.common.hints import RunCommand
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
-    from raftchaos.cli.contexts import Login
-    from raftchaos.cli.other_members import AbsentPeer
-    from raftchaos.cluster.messages.cluster import HaltResponse
+    from raftchaos.cli.peers.contexts import Login
+    from raftchaos.cli.peers.other_members import AbsentPeer
+    from raftchaos.client.messages.cluster import HaltResponse
     from raftchaos.common.identity.unix_socket import LocalPeer
 
 
@@ -115,8 +115,8 @@ def _halt_cluster(
     peers: str, reason: str, temporary_halts: dict[str, Future[HaltResponse]], *, has_local_peer: bool
 ) -> HaltResponse:
     """Halt the user's cluster. If its peer is temporary, take over that entry of `temporary_halts`."""
-    from raftchaos.cli.contexts import local_address
-    from raftchaos.cli.other_members import call_peer_or_members
+    from raftchaos.cli.peers.contexts import local_address
+    from raftchaos.cli.peers.other_members import call_peer_or_members
 
     def halt_own_peer() -> HaltResponse:
         if not has_local_peer:
@@ -145,9 +145,9 @@ def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse
     """Add what the undo journal of this machine's peer says, since that peer is down and cannot confirm anything."""
     from msgspec.structs import replace
 
-    from raftchaos.cluster.reverts.confirmation import with_undo_journal
+    from raftchaos.client.reverts.confirmation import with_undo_journal
     from raftchaos.faults.journal.offline_revert import open_runs
-    from raftchaos.peer.agent.data_directory import read_identity
+    from raftchaos.node.data_directory import read_identity
 
     if response.reverts is None:
         return response
@@ -164,7 +164,7 @@ def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse
 
 def _report_other_halt(subject: str, halt: Future[HaltResponse]) -> int:
     """Print the outcome of a halt besides that of the user's own peer, and return its exit code."""
-    from raftchaos.cluster.reverts.wording import describe_unconfirmed
+    from raftchaos.client.reverts.wording import describe_unconfirmed
 
     try:
         reverts = halt.result().reverts
@@ -181,7 +181,7 @@ def _report_other_halt(subject: str, halt: Future[HaltResponse]) -> int:
 
 def _other_logins() -> list[Login]:
     """Return the logins that are not for a peer on this machine, most recent first."""
-    from raftchaos.cli.contexts import usable_logins
+    from raftchaos.cli.peers.contexts import usable_logins
     from raftchaos.common.identity.unix_socket import find_socket
 
     try:
@@ -192,7 +192,7 @@ def _other_logins() -> list[Login]:
 
 def _hides_login(running_peers: Sequence[LocalPeer], login: Login) -> bool:
     """Return whether a plain `halt` would go to this login, but for peers that `run` or pytest may have started."""
-    from raftchaos.cli.contexts import TOKEN_VARIABLE, usable_logins
+    from raftchaos.cli.peers.contexts import TOKEN_VARIABLE, usable_logins
     from raftchaos.common.identity.local_data_dirs import is_project_data_dir
     from raftchaos.common.identity.unix_socket import data_dir_of
 
@@ -216,7 +216,7 @@ def _report_login_halt(login: Login, halt: Future[HaltResponse]) -> int:
 
 def _halt_local_peer(address: str, reason: str) -> HaltResponse:
     """Halt the cluster of the user's running peer, even if a login or a token is unusable: its socket needs neither."""
-    from raftchaos.cli.contexts import credentials_for
+    from raftchaos.cli.peers.contexts import credentials_for
 
     try:
         _, credentials = credentials_for(AUTO_PEER)
@@ -230,7 +230,7 @@ def _halt_local_peer(address: str, reason: str) -> HaltResponse:
 def _halt_as_local_user(address: str, reason: str) -> HaltResponse:
     import asyncio
 
-    from raftchaos.cluster.client import Client
+    from raftchaos.client.api_client import Client
 
     async def halt() -> HaltResponse:
         async with Client(address) as client:

@@ -1,6 +1,6 @@
 """`raftchaos init`: describe an application, save the settings of its scan, scan it, and write starter experiments.
 
-The scan finds the dependencies. For a service that is already running, the cluster does: see `cli.init_service`.
+The scan finds the dependencies. For a service that is already running, the cluster does: see `cli.init.service`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import click
 
 from raftchaos.capture.compose.options import ComposeOptions, has_compose_file
 from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
-from raftchaos.cli.init_files import (
+from raftchaos.cli.init.files import (
     check_application_owner,
     check_overwrite,
     has_terminal,
@@ -24,24 +24,25 @@ from raftchaos.cli.init_files import (
     write_files,
 )
 from raftchaos.cli.options import Milliseconds, client_options
-from raftchaos.cli.scan_config import DEFAULT_CONFIG
-from raftchaos.cli.scan_run import allow_host_option, allow_traffic_option, start_timeout_option, timeout_option
+from raftchaos.cli.scan.config import DEFAULT_CONFIG
+from raftchaos.cli.scan.run import allow_host_option, allow_traffic_option, start_timeout_option, timeout_option
 from raftchaos.cli.views.output import as_yaml, escape, print_note, sanitize, show
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, UsageError
 from raftchaos.common.hints import RunCommand
+from raftchaos.common.schema.names import sanitize_name
 from raftchaos.common.system.files import absolute_path, read_text
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATCH_SECONDS
 from raftchaos.faults.spec.traffic_access import Consent
-from raftchaos.peer.config import load_settings, sanitize_name
+from raftchaos.node.config import load_settings
 
 if TYPE_CHECKING:
-    from raftchaos.cli.init_application import ApplicationOptions
-    from raftchaos.cli.init_scan import ScanOptions
-    from raftchaos.cli.onboarding.application import ApplicationDraft, ApplicationInput
-    from raftchaos.cli.onboarding.experiments import HealthCriteria
-    from raftchaos.cli.onboarding.peer import PlannedPeer
-    from raftchaos.cli.onboarding.service import Service
+    from raftchaos.cli.init.application import ApplicationOptions
+    from raftchaos.cli.init.scan import ScanOptions
     from raftchaos.cli.views.scan_findings import FindingsView
+    from raftchaos.onboarding.application import ApplicationDraft, ApplicationInput
+    from raftchaos.onboarding.experiments import HealthCriteria
+    from raftchaos.onboarding.service import Service
+    from raftchaos.peer.local.plan import PlannedPeer
     from raftchaos.probes.spec.application import ApplicationSpec
     from raftchaos.probes.spec.resolved import ResolvedProbe
     from raftchaos.scan.results.scan_result import ReportWithResult
@@ -316,19 +317,19 @@ def command(
       raftchaos init --compose shop --url http://127.0.0.1:8080/cart --url 'POST /orders {"item": 7}'
       raftchaos init --url http://127.0.0.1:8080/cart --login /login --user alice -- uvicorn shop:app
     """
-    from raftchaos.cli.init_application import ApplicationOptions
-    from raftchaos.cli.init_flows import FlowOptions
-    from raftchaos.cli.init_prompts import prompt_command
-    from raftchaos.cli.init_scan import ScanOptions
-    from raftchaos.cli.onboarding.experiments import HealthCriteria, parse_status
+    from raftchaos.cli.init.application import ApplicationOptions
+    from raftchaos.cli.init.flows import FlowOptions
+    from raftchaos.cli.init.prompts import prompt_command
+    from raftchaos.cli.init.scan import ScanOptions
+    from raftchaos.onboarding.experiments import HealthCriteria, parse_status
 
     options = ApplicationOptions(**application_options)
     criteria = HealthCriteria(
         parse_status(status) if status else None, None if max_latency_ms is None else round(max_latency_ms)
     )
     if service_name is not None or all_services:
-        from raftchaos.cli.init_all import init_all
-        from raftchaos.cli.init_service import ServiceOptions, init_service
+        from raftchaos.cli.init.all_services import init_all
+        from raftchaos.cli.init.service import ServiceOptions, init_service
 
         if program:
             raise UsageError("--service and --all test what is already running", hint="leave out the command")
@@ -394,8 +395,8 @@ def _init_with_scan(
     force: bool,
 ) -> int:
     """Save the settings, scan the service if raftchaos can start it, and write experiments. Return the exit code."""
-    from raftchaos.cli.init_application import read_init_password
-    from raftchaos.cli.init_scan import called_dependencies, run_saved_scan, scan_arguments
+    from raftchaos.cli.init.application import read_init_password
+    from raftchaos.cli.init.scan import called_dependencies, run_saved_scan, scan_arguments
     from raftchaos.cli.views.scan_findings import FindingsView
     from raftchaos.common.verdict import EXIT_CODES, Verdict
 
@@ -447,10 +448,10 @@ def _with_scanned_reads(
     subject: _Subject, origin: str, report: ReportWithResult, scan_options: ScanOptions
 ) -> _Subject:
     """Give the subject an application with reads from its flows, if any of them works by itself."""
-    from raftchaos.cli.init_application import application_text, print_trials
-    from raftchaos.cli.init_flows import draft_from_reads, fixed_reads
-    from raftchaos.cli.init_scan import service_running
-    from raftchaos.cli.onboarding.service import parse_service_location
+    from raftchaos.cli.init.application import application_text, print_trials
+    from raftchaos.cli.init.flows import draft_from_reads, fixed_reads
+    from raftchaos.cli.init.scan import service_running
+    from raftchaos.onboarding.service import parse_service_location
 
     if not fixed_reads(report.result):
         return subject
@@ -470,7 +471,7 @@ def _with_scanned_reads(
 
 def _probed_dependencies(subject: _Subject, report: ReportWithResult) -> list[str]:
     """Return the dependencies that the application's requests call, and tell the user which only the flows call."""
-    from raftchaos.cli.init_flows import dependencies_of
+    from raftchaos.cli.init.flows import dependencies_of
     from raftchaos.scan.inputs.declared_requests import application_requests, with_unique_names
 
     names = []
@@ -493,7 +494,7 @@ def _probed_dependencies(subject: _Subject, report: ReportWithResult) -> list[st
 def _choose_compose_service() -> str | None:
     """Ask which service of this folder's Compose project to scan. Without a terminal, raise `UsageError`."""
     from raftchaos.capture.compose.project import Project
-    from raftchaos.cli.init_prompts import prompt_compose_service
+    from raftchaos.cli.init.prompts import prompt_compose_service
 
     try:
         services = list(asyncio.run(Project.load(ComposeOptions())).services)
@@ -510,11 +511,11 @@ def _choose_compose_service() -> str | None:
 
 def _save_settings(subject: _Subject, scan_options: ScanOptions) -> tuple[PlannedPeer, list[Path]]:
     """Write the settings of the peer, the application and the scan, and print what is wrong with them."""
-    from raftchaos.cli.init_application import draft_notes, login_advice, print_trials
-    from raftchaos.cli.init_scan import config_text
-    from raftchaos.cli.onboarding.peer import plan_peer
-    from raftchaos.cli.onboarding.service import check_readiness
-    from raftchaos.cli.scan_files import write_merged
+    from raftchaos.cli.init.application import draft_notes, login_advice, print_trials
+    from raftchaos.cli.init.scan import config_text
+    from raftchaos.cli.scan.files import write_merged
+    from raftchaos.onboarding.service import check_readiness
+    from raftchaos.peer.local.plan import plan_peer
 
     config_file = subject.application_file.with_name(_CONFIG_FILE_NAME)
     scan_file = subject.application_file.with_name(DEFAULT_CONFIG.name)
@@ -559,12 +560,12 @@ def _describe_subject(
     force: bool,
 ) -> _Subject:
     """Find out what to test: from the options, from an existing application, and by prompting for the rest."""
-    from raftchaos.cli.init_application import application_text, read_application_input
-    from raftchaos.cli.init_flows import names_flows
-    from raftchaos.cli.init_prompts import prompt_page
-    from raftchaos.cli.init_scan import merged_settings, service_running
-    from raftchaos.cli.onboarding.experiments import APPLICATION_FILE_NAME
-    from raftchaos.cli.onboarding.service import parse_service_location
+    from raftchaos.cli.init.application import application_text, read_application_input
+    from raftchaos.cli.init.flows import names_flows
+    from raftchaos.cli.init.prompts import prompt_page
+    from raftchaos.cli.init.scan import merged_settings, service_running
+    from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
+    from raftchaos.onboarding.service import parse_service_location
 
     file = folder / APPLICATION_FILE_NAME
     keeps_application = file.exists() and not any([*options, *criteria])
@@ -607,7 +608,7 @@ def _describe_subject(
 
 def _kept_service(file: Path) -> Service:
     """Return the service of an existing application, and tell the user that its file is kept."""
-    from raftchaos.cli.onboarding.service import parse_service_location
+    from raftchaos.onboarding.service import parse_service_location
 
     service = parse_service_location(_parse_application(file, read_text(file)).base_url)
     print_note(sanitize(f"note: keeping {file}; to replace it, pass --url"))
@@ -618,8 +619,8 @@ def _draft_application(
     folder: Path, given: ApplicationInput, criteria: HealthCriteria, *, may_prompt: bool
 ) -> ApplicationDraft:
     """Generate the Application document. With `may_prompt`, ask for credentials if a request leads to a login form."""
-    from raftchaos.cli.init_prompts import prompt_login
-    from raftchaos.cli.onboarding.application import draft_application
+    from raftchaos.cli.init.prompts import prompt_login
+    from raftchaos.onboarding.application import draft_application
 
     name = _application_name(folder)
     draft = asyncio.run(draft_application(name, given, criteria))
@@ -650,7 +651,7 @@ def _parse_application(file: Path, text: str) -> ApplicationSpec:
 
 def _store_secrets(draft: ApplicationDraft, service: Service, secret_dir: Path) -> list[str]:
     """Store the application's credentials for the peer, and return a note about them if there are any."""
-    from raftchaos.cli.onboarding.credentials import write_secrets
+    from raftchaos.onboarding.credentials import write_secrets
 
     if not draft.secrets:
         return []
@@ -660,7 +661,7 @@ def _store_secrets(draft: ApplicationDraft, service: Service, secret_dir: Path) 
 
 def _generate_experiments(subject: _Subject, node: str, dependencies: Iterable[str]) -> dict[Path, str]:
     """Return the starter experiment of each dependency as YAML with comments, by its file."""
-    from raftchaos.cli.onboarding.experiments import starter_experiment
+    from raftchaos.onboarding.experiments import starter_experiment
 
     texts = {}
     for dependency in dependencies:
@@ -691,8 +692,8 @@ def _show_result(
     project: _Project, report: ReportWithResult | None, findings: FindingsView, scan_options: ScanOptions, output: str
 ) -> None:
     """Print the findings if the service was scanned, the written files, and the next steps."""
-    from raftchaos.cli.init_scan import exec_command, scan_arguments
-    from raftchaos.cli.scan_files import keep_details
+    from raftchaos.cli.init.scan import exec_command, scan_arguments
+    from raftchaos.cli.scan.files import keep_details
     from raftchaos.cli.views.scan import scan_parts
 
     scan_file = project.folder / DEFAULT_CONFIG.name

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.contexts import TOKEN_VARIABLE, Login, contexts_file, require_addresses, write_context
 from raftchaos.cli.options import output_option
+from raftchaos.cli.peers.contexts import TOKEN_VARIABLE, Login, contexts_file, require_addresses, write_context
 from raftchaos.cli.views.output import escape, show
 from raftchaos.common.errors import UsageError
 from raftchaos.common.system.files import read_text
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.messages.cluster import ClusterStatus
+    from raftchaos.client.messages.cluster import ClusterStatus
 
 
 @click.command("login")
@@ -60,7 +60,8 @@ def command(
 
     from msgspec.structs import replace
 
-    from raftchaos.cluster.client import Client, Credentials
+    from raftchaos.client.api_client import Client
+    from raftchaos.client.endpoints import Credentials
 
     peer_addresses = require_addresses(peers)
     if certificate is not None and ca is None:
@@ -74,7 +75,7 @@ def command(
     async def verify_credentials() -> tuple[Credentials, ClusterStatus]:
         credentials = replace(Credentials.of(token, ca_pem), certificate=certificate_path)
         if not ca_pem:
-            from raftchaos.cluster.client.endpoints import fetch_authority
+            from raftchaos.client.endpoints import fetch_authority
 
             # The token includes the fingerprint of the cluster's CA, which authenticates the fetched certificate.
             pem = await fetch_authority(peer_addresses[0], credentials.fingerprint)

@@ -7,7 +7,7 @@ import asyncio
 import click
 
 from raftchaos.cli.options import peer_option
-from raftchaos.cli.scan_config import DEFAULT_CONFIG
+from raftchaos.cli.scan.config import DEFAULT_CONFIG
 from raftchaos.common.errors import UsageError
 
 
@@ -25,8 +25,8 @@ def command(allow_run: bool, peers: str) -> None:
       raftchaos mcp
       raftchaos mcp --allow-run --peer 127.0.0.1:7480
     """
-    from raftchaos.cli.contexts import credentials_for
-    from raftchaos.cluster.client import Client
+    from raftchaos.cli.peers.contexts import credentials_for
+    from raftchaos.client.api_client import Client
     from raftchaos.faults.plugins import packages
 
     try:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from raftchaos.cli.options import output_option
-from raftchaos.cli.scan_run import report_option
+from raftchaos.cli.scan.run import report_option
 from raftchaos.cli.views.output import show
 from raftchaos.common.errors import UsageError
 from raftchaos.reports.formats import format_for_path
@@ -40,7 +40,7 @@ def command(files: tuple[Path, ...], reports: tuple[Path, ...], verbose: bool, o
       raftchaos merge shard-1.json shard-2.json --report scan.html
     """
     from raftchaos.cli.files import check_report, write_report_file
-    from raftchaos.cli.scan_files import keep_details
+    from raftchaos.cli.scan.files import keep_details
     from raftchaos.cli.views.scan import scan_parts
     from raftchaos.cli.views.scan_findings import FindingsView
     from raftchaos.common.verdict import EXIT_CODES

@@ -15,20 +15,20 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from raftchaos.cli.completion import complete_node
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, output_option
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.nodes import nodes_table
 from raftchaos.cli.views.output import escape, format_value, show, split_camel_case, table, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
+from raftchaos.cluster.state.registry import NodeStatus
+from raftchaos.cluster.state.unconfirmed import of_ended_runs
 from raftchaos.common.errors import NotFound, Refused, UsageError
 from raftchaos.common.system.files import absolute_path
-from raftchaos.experiments.results.unconfirmed import of_ended_runs
-from raftchaos.experiments.state.nodes import NodeStatus
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.client import Client
-    from raftchaos.cluster.messages.cluster import NodeRemovalResponse, NodeView
-    from raftchaos.peer.lifecycle.recovery import RecoveryCandidate
+    from raftchaos.client.api_client import Client
+    from raftchaos.client.messages.cluster import NodeRemovalResponse, NodeView
+    from raftchaos.peer.recovery.offline import RecoveryCandidate
 
 _DRAIN_POLL_SECONDS: Final = 0.5
 NODE_ARGUMENT = click.argument("name", metavar="NAME", shell_complete=complete_node)
@@ -56,8 +56,8 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
     Example:
       raftchaos node force-new-cluster --data-dir /var/lib/raftchaos
     """
-    from raftchaos.peer.config import default_data_dir
-    from raftchaos.peer.lifecycle.recovery import force_new_cluster, inspect_directory
+    from raftchaos.node.config import default_data_dir
+    from raftchaos.peer.recovery.offline import force_new_cluster, inspect_directory
 
     folder = absolute_path(data_dir or (default_data_dir(name) if name else _only_data_dir()))
     candidate = inspect_directory(folder)

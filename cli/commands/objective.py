@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, header_option
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.objective_insights import findings_lines
 from raftchaos.cli.views.output import escape, show, table
 from raftchaos.common.errors import Conflict, InvalidDocument, Unreachable, UsageError
@@ -18,8 +18,8 @@ from raftchaos.common.errors import Conflict, InvalidDocument, Unreachable, Usag
 if TYPE_CHECKING:
     from raftchaos.analytics.resources.catalog import Catalog
     from raftchaos.analytics.results.resources import Discovery
-    from raftchaos.cluster.client import Client
-    from raftchaos.cluster.messages.objectives import ObjectiveView, SavedObjectives
+    from raftchaos.client.api_client import Client
+    from raftchaos.client.messages.objectives import ObjectiveView, SavedObjectives
 
 _DEFAULT_GROUP: Final = "discovered"
 
@@ -307,7 +307,7 @@ def _discover_without_peer(server: PrometheusSource, catalog: Catalog, name_pref
     import asyncio
 
     from raftchaos.analytics.resources import discovery
-    from raftchaos.cli.prometheus_server import present_values
+    from raftchaos.cli.series.prometheus_server import present_values
 
     return asyncio.run(discovery.discover(server, catalog, discovery.Group(name_prefix=name_prefix), present_values))
 

@@ -117,8 +117,9 @@ def run_command(
     """
     import asyncio
 
-    from raftchaos.cli.contexts import credentials_for
-    from raftchaos.cluster.client import Client, Credentials
+    from raftchaos.cli.peers.contexts import credentials_for
+    from raftchaos.client.api_client import Client
+    from raftchaos.client.endpoints import Credentials
     from raftchaos.common.identity.service_accounts import PodAccount
     from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT, Kubernetes, in_cluster_url
     from raftchaos.common.schema.names import SYSTEM_NAMESPACES

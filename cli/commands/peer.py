@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from raftchaos.common.network.address import DEFAULT_API
-from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, peer_settings, read_config
+from raftchaos.node.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, peer_settings, read_config
 
 
 @click.command("peer")
@@ -153,7 +153,7 @@ def command(
       raftchaos peer --name node-2 --listen 127.0.0.1:7482 --raft-listen 127.0.0.1:7483 --join 127.0.0.1:7480
       raftchaos peer --name node-3 --listen 127.0.0.1:7484 --raft-listen 127.0.0.1:7485 --join 127.0.0.1:7480
     """
-    from raftchaos.peer.lifecycle.handover import Handover
+    from raftchaos.node.joining.handover import Handover
 
     handover = Handover() if check_reload else Handover.receive()
     config_values = handover.config
@@ -165,7 +165,7 @@ def command(
 
         from raftchaos.common.identity.unix_socket import server_socket_path, usage_lock_path
         from raftchaos.common.identity.usage_lock import UsageLock
-        from raftchaos.peer.lifecycle import start
+        from raftchaos.peer import start
 
         if check_reload:
             start.check_reload(settings, config_values, check_reload)

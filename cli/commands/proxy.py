@@ -11,8 +11,8 @@ from pathlib import Path
 import click
 
 from raftchaos.cli.completion import complete_proxy
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, show, table
 from raftchaos.common.network.address import parse_address, parse_port_range, parse_service
 

@@ -7,19 +7,19 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, show
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
+from raftchaos.cluster.state.unconfirmed import left_behind
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError, Unreachable, UsageError
 from raftchaos.common.text import join_names
-from raftchaos.experiments.results.unconfirmed import left_behind
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.client import Client
-    from raftchaos.cluster.messages.cluster import ClusterStatus, ReloadResponse
-    from raftchaos.experiments.results.unconfirmed import UnconfirmedFault
+    from raftchaos.client.api_client import Client
+    from raftchaos.client.messages.cluster import ClusterStatus, ReloadResponse
+    from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
 
 _RETURN_TIMEOUT_SECONDS: Final = 60.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
@@ -43,7 +43,7 @@ def command(peers: str, output: str) -> int:
       raftchaos reload
       raftchaos node uncordon node-1
     """
-    from raftchaos.cli.contexts import credentials_for
+    from raftchaos.cli.peers.contexts import credentials_for
 
     addresses, _ = credentials_for(peers, allow_fallback=False)
     if len(addresses) > 1:

@@ -10,7 +10,7 @@ from raftchaos.cli.options import output_option
 from raftchaos.cli.views.output import escape, show
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.common.system.files import absolute_path
-from raftchaos.peer.config import DEFAULT_RAFT_LISTEN
+from raftchaos.node.config import DEFAULT_RAFT_LISTEN
 
 
 @click.command("restore")
@@ -55,11 +55,11 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
       raftchaos peer --data-dir /var/lib/raftchaos --name node-1
     """
     from raftchaos.common.system.clock import SystemClock
-    from raftchaos.peer.config import check_name, default_name
-    from raftchaos.peer.lifecycle.conversion import restore_directory
-    from raftchaos.peer.lifecycle.former_scans import SCANS_FILE
-    from raftchaos.peer.lifecycle.join import advertised_address
-    from raftchaos.peer.lifecycle.recovery import read_backup, restore
+    from raftchaos.node.config import check_name, default_name
+    from raftchaos.node.joining.join import advertised_address
+    from raftchaos.peer.conversion.former_scans import SCANS_FILE
+    from raftchaos.peer.recovery.earlier_release import restore_directory
+    from raftchaos.peer.recovery.offline import read_backup, restore
 
     address = advertised_address(raft_listen, advertise)
     if name:

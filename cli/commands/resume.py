@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, show
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 

@@ -12,33 +12,26 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli.connection import call_peer, name_remote_cluster
-from raftchaos.cli.files import (
-    APPLICATION_OPTION,
-    FILES_ARGUMENT,
-    SET_OPTION,
-    experiments_of,
-    matrix_positions,
-    read_documents,
-    scenarios_of,
-)
-from raftchaos.cli.local_peer import ensure_peer
+from raftchaos.cli.files import APPLICATION_OPTION, FILES_ARGUMENT, SET_OPTION, experiments_of, read_documents
 from raftchaos.cli.options import client_options, duration_seconds
-from raftchaos.cli.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
+from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
+from raftchaos.cli.peers.local_peer import ensure_peer
+from raftchaos.cli.tasks.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
 from raftchaos.cli.views.output import escape, print_note, quoted_command, sanitize, show
 from raftchaos.common.errors import Conflict, RaftchaosError, Refused, UsageError
+from raftchaos.dependency_table.run import matrix_positions, scenarios_of
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.cli.matrix_run import MatrixRun
-    from raftchaos.cluster.client import Client
-    from raftchaos.cluster.messages.schedules import ScheduleView
-    from raftchaos.experiments.report.junit import MissingReport
-    from raftchaos.experiments.results.dependency_matrix import MatrixCell
-    from raftchaos.experiments.results.report import TaskReport
-    from raftchaos.experiments.results.tasks import PreviewResponse, TaskView
+    from raftchaos.client.api_client import Client
+    from raftchaos.client.messages.schedules import ScheduleView
+    from raftchaos.dependency_table.run import MatrixRun
+    from raftchaos.experiments.dependency_matrix import MatrixCell
     from raftchaos.experiments.validation.loader import Document
+    from raftchaos.verdicts.report.junit import MissingReport
+    from raftchaos.verdicts.results.report import TaskReport
+    from raftchaos.verdicts.results.tasks import PreviewResponse, TaskView
 
 EXIT_CODES_BY_SEVERITY = (0, 4, 1, 6)
 """The exit codes from best to worst: passed (0), no verdict (4), failed (1), and a fault was not reverted (6).
@@ -116,7 +109,7 @@ def command(
       raftchaos run chaos --resume
       raftchaos template flapping | raftchaos run - --application chaos/application.yaml --wait
     """
-    from raftchaos.cli.matrix_run import MatrixRun, with_repaired
+    from raftchaos.dependency_table.run import MatrixRun, with_repaired
 
     documents = read_documents(files, settings, application=application)
     experiments = experiments_of(documents)
@@ -169,9 +162,9 @@ def _run_and_show(
     experiments: Sequence[Document], documents: Sequence[Document], wait_options: WaitOptions, peers: str, output: str
 ) -> int:
     """Run the experiments, wait for them, show their results, and return the exit code."""
-    from raftchaos.cli.hints import collect_corrections
     from raftchaos.cli.signals import cancel_on_signal
-    from raftchaos.cli.task_reports import add_moved_metrics
+    from raftchaos.cli.tasks.hints import collect_corrections
+    from raftchaos.cli.tasks.task_reports import add_moved_metrics
 
     finished_tasks: list[TaskView] = []
     written_reports: list[TaskReport | MissingReport] = []
@@ -252,9 +245,9 @@ def _check_matrix_options(matrix_run: MatrixRun, *, parallel: bool, resume: bool
 
 def _print_cell_notes(cells: Sequence[MatrixCell]) -> None:
     """Say whether the cell of a single experiment has changed or is accepted, and why a pass does not count."""
-    from raftchaos.experiments.report.matrix.history_text import history_notes
-    from raftchaos.experiments.report.matrix.text import OUTCOME_LABELS, remarks
-    from raftchaos.experiments.results.dependency_matrix import CellFinding
+    from raftchaos.dependency_table.history_text import history_notes
+    from raftchaos.dependency_table.text import OUTCOME_LABELS, remarks
+    from raftchaos.experiments.dependency_matrix import CellFinding
 
     for remark in remarks([cell for cell in cells if cell.finding is CellFinding.NOT_OBSERVED]):
         print_note(sanitize(f"{remark.subject}: {remark.text} {remark.advice}"))
@@ -291,7 +284,7 @@ def _result_parts(
     peers: str, output: str, tasks: Sequence[TaskView], matrix: Sequence[MatrixCell]
 ) -> list[RenderableType]:
     """Return the details of a single task, or the verdicts of several tasks followed by the causes of the failures."""
-    from raftchaos.cli.task_reports import report_to_show
+    from raftchaos.cli.tasks.task_reports import report_to_show
     from raftchaos.cli.views.reverts import unconfirmed_parts
     from raftchaos.cli.views.task import diagnosis_parts, task_parts
     from raftchaos.common.verdict import Verdict
@@ -344,8 +337,8 @@ async def _submit_without_waiting(
     If the command is interrupted during that delay, the tasks are cancelled, because the user has not seen their IDs
     yet.
     """
-    from raftchaos.cli.hints import warn_about_unused_proxies
-    from raftchaos.cli.runner import owned_tasks
+    from raftchaos.cli.tasks.hints import warn_about_unused_proxies
+    from raftchaos.cli.tasks.runner import owned_tasks
 
     async with owned_tasks(
         client, submit_experiments(client, experiments, documents, [], cancel_on_error=False), []
@@ -358,7 +351,7 @@ async def _preview(
     client: Client, experiments: Sequence[Document], documents: Sequence[Document]
 ) -> tuple[list[PreviewResponse], list[str]]:
     """Return a preview of each experiment, and a warning for each of their proxies that no client uses."""
-    from raftchaos.cli.hints import unused_proxy_warnings
+    from raftchaos.cli.tasks.hints import unused_proxy_warnings
 
     previews = [
         await client.preview(experiment.source_data, scenarios=scenarios_of(experiment, documents))

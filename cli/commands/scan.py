@@ -14,8 +14,8 @@ import click
 
 from raftchaos.cli.compose_options import with_repeatable_compose_options
 from raftchaos.cli.options import output_option
-from raftchaos.cli.scan_config import DEFAULT_CONFIG, CommandWithConfig
-from raftchaos.cli.scan_options import (
+from raftchaos.cli.scan.config import DEFAULT_CONFIG, CommandWithConfig
+from raftchaos.cli.scan.options import (
     WORKER_TRIALS,
     ScanOptions,
     accepted_findings,
@@ -23,7 +23,7 @@ from raftchaos.cli.scan_options import (
     check_recording_file,
     refuse_unrelated_options,
 )
-from raftchaos.cli.scan_run import (
+from raftchaos.cli.scan.run import (
     DEFAULT_APPLICATION,
     allow_host_option,
     allow_traffic_option,
@@ -378,7 +378,7 @@ def command(**values: Any) -> int:
       raftchaos scan --enqueue ./enqueue.py --done done.log -- celery -A shop worker
     """
     from raftchaos.cli.files import check_report
-    from raftchaos.cli.scan_replay import replay_arguments
+    from raftchaos.cli.scan.replay import replay_arguments
     from raftchaos.cli.views.scan_findings import FindingsView
     from raftchaos.common.verdict import EXIT_CODES
 
@@ -404,7 +404,7 @@ def command(**values: Any) -> int:
 
 
 def _update_accepted(file: Path, result: ScanResult, plan: ScanPlan) -> None:
-    from raftchaos.cli.scan_files import write_accepted
+    from raftchaos.cli.scan.files import write_accepted
     from raftchaos.scan.model.cases import Gap
     from raftchaos.scan.results.verdict import Policy
     from raftchaos.scan.wording.accepted import updated_entries
@@ -435,7 +435,7 @@ def _show_result(scan: Scan, result: ScanResult, options: ScanOptions, findings:
     from msgspec.structs import replace
 
     from raftchaos.cli.files import write_report_file
-    from raftchaos.cli.scan_files import find_project_file, keep_details
+    from raftchaos.cli.scan.files import find_project_file, keep_details
     from raftchaos.cli.views.scan import scan_parts
     from raftchaos.scan.wording.summary import with_result
 

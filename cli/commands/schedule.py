@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from raftchaos.cli.completion import complete_schedule
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import colorize, escape, format_local, show, table
 from raftchaos.cli.views.task import task_parts
-from raftchaos.experiments.state.statuses import ConcurrencyPolicy
+from raftchaos.experiments.statuses import ConcurrencyPolicy
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.cluster.messages.schedules import ScheduleView
+    from raftchaos.client.messages.schedules import ScheduleView
 
 SCHEDULE_ARGUMENT = click.argument("name", shell_complete=complete_schedule)
 _POLICY_DESCRIPTIONS: Final = {

@@ -14,8 +14,8 @@ import click
 from msgspec.structs import replace
 
 from raftchaos.cli.completion import complete_node
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.autopilot import autopilot_text, recent_change_lines
 from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.objective_insights import objectives_text, unknown_lines
@@ -26,9 +26,9 @@ from raftchaos.common.errors import Unreachable
 from raftchaos.common.text import format_names
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.client import Client
-    from raftchaos.cluster.messages.cluster import ClusterStatus, NodeView
-    from raftchaos.cluster.messages.quorum import Quorum
+    from raftchaos.client.api_client import Client
+    from raftchaos.client.messages.cluster import ClusterStatus, NodeView
+    from raftchaos.raft.quorum import Quorum
 
 _STARTUP_TIMEOUT_SECONDS: Final = 60.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
@@ -48,7 +48,7 @@ def command(strong: bool, wait: bool, node: str | None, peers: str, output: str)
       raftchaos status --node node-2
       raftchaos status --wait
     """
-    from raftchaos.cli.other_members import call_peer_or_members
+    from raftchaos.cli.peers.other_members import call_peer_or_members
 
     async def request(client: Client) -> tuple[ClusterStatus, tuple[NodeView, ...]]:
         status = await client.status(strong=strong)
@@ -98,7 +98,7 @@ def _with_warnings_of(node: str, status: ClusterStatus) -> ClusterStatus:
 
 def status_parts(status: ClusterStatus) -> list[Any]:
     """Return the table and the notes that describe the cluster as one peer sees it."""
-    from raftchaos.cluster.no_quorum import full_disk_remedy
+    from raftchaos.raft.no_quorum import full_disk_remedy
 
     quorum = status.quorum
     rows = table("", "")
@@ -153,7 +153,7 @@ def _voters_text(quorum: Quorum) -> str:
 
 def status_notes(status: ClusterStatus) -> list[Any]:
     """Return a line for each halt, problem and warning, and each fault that is active here or was left behind."""
-    from raftchaos.cluster.state_difference import describe_difference, difference_remedy
+    from raftchaos.client.state_difference import describe_difference, difference_remedy
 
     parts: list[Any] = []
     if (difference := status.state_difference) is not None:

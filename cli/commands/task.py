@@ -14,18 +14,18 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftchaos.cli.completion import complete_task, with_task_id
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
-from raftchaos.cli.stop_task import stop_task
-from raftchaos.cli.task_reports import report_to_show
+from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.tasks.stop_task import stop_task
+from raftchaos.cli.tasks.task_reports import report_to_show
 from raftchaos.cli.views.output import emit, escape, show, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_parts
 from raftchaos.cli.views.task import task_exit_code, task_parts, tasks_table
 from raftchaos.common import limits
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.client import Client
-    from raftchaos.experiments.results.tasks import TaskView
+    from raftchaos.client.api_client import Client
+    from raftchaos.verdicts.results.tasks import TaskView
 
 TASK_ARGUMENT = click.argument("task", metavar="TASK", shell_complete=complete_task)
 """The argument that selects a task: its ID, a unique prefix of its ID, or the name of its experiment.
@@ -91,7 +91,7 @@ def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
     Example:
       raftchaos task watch checkout-resilience-1a2b3c4d
     """
-    from raftchaos.cli.runner import watch_task
+    from raftchaos.cli.tasks.runner import watch_task
 
     if output == "json":
         return task_exit_code(
@@ -108,7 +108,7 @@ async def _stream_events(client: Client, timeout: float | None, task: str) -> Ta
     """Print the task's events as JSON lines as they arrive, and return the task once it has ended."""
     from contextlib import aclosing
 
-    from raftchaos.cli.runner import wait_timeout_error
+    from raftchaos.cli.tasks.runner import wait_timeout_error
 
     try:
         async with asyncio.timeout(timeout), aclosing(client.watch(task)) as events:

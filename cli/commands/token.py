@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING
 import click
 
 from raftchaos.cli.completion import complete_token
-from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
+from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, format_utc, print_note, show, table
 from raftchaos.common.errors import Conflict, UsageError
 from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.system.files import write_atomically
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.client import Client
-    from raftchaos.cluster.messages.access import IssuedToken, JoinTokenView, Role, TokenView
+    from raftchaos.client.api_client import Client
+    from raftchaos.client.messages.access import IssuedToken, JoinTokenView, Role, TokenView
 
 
 @click.group("token", cls=CommandGroup)
@@ -104,7 +104,7 @@ def create(
 
 def _create_join_token(lifetime: float | None, single_use: bool, peers: str, output: str) -> None:
     """Create a join token, and print the command that uses it."""
-    from raftchaos.peer.config import join_command
+    from raftchaos.node.config import join_command
 
     async def request(client: Client) -> tuple[IssuedToken, list[str]]:
         """Return the token, and the API addresses of the peer that was called and of the other voters."""

@@ -20,17 +20,17 @@ from raftchaos.cli.demo.events import DemoEvent, Part, Progress, ScanEnded, Serv
 from raftchaos.cli.demo.failover import Failover, fail_over
 from raftchaos.cli.demo.orders_scan import PLANTED_WEAKNESSES, scan_orders
 from raftchaos.cli.demo.processes import PROXY_NAME, DemoProcesses
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, RevertFailed
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.api_body import ApiObject
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.results.explanations import explain_verdict
-from raftchaos.experiments.results.tasks import TaskView
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
 from raftchaos.faults.results.service_map import ServiceLink
-from raftchaos.peer import local_peer
+from raftchaos.peer.local import local_peer
 from raftchaos.scan.results.report import ScanReport
+from raftchaos.verdicts.results.tasks import TaskView
+from raftchaos.verdicts.wording.explanations import explain_verdict
 
 STEP_SECONDS = 5.0
 PAUSE_BEFORE_STEP_SECONDS = 3.0

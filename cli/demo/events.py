@@ -7,10 +7,10 @@ from enum import Enum, auto
 
 from raftchaos.analytics.results.views import Forecast
 from raftchaos.cli.demo.failover import Failover
-from raftchaos.cluster.messages.cluster import ClusterStatus
-from raftchaos.experiments.results.tasks import TaskView
+from raftchaos.client.messages.cluster import ClusterStatus
 from raftchaos.faults.results.service_map import ServiceLink
 from raftchaos.scan.results.report import ScanReport
+from raftchaos.verdicts.results.tasks import TaskView
 
 
 class Part(Enum):

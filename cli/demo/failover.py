@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from raftchaos.cli.demo.processes import DemoProcesses
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common.errors import HostEnvironmentError, ProxyUnavailable
 from raftchaos.common.schema.api_body import ApiObject
 from raftchaos.proxy.control.protocol import call_all

@@ -10,11 +10,11 @@ import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.peer import local_peer
-from raftchaos.peer.local_peer import LoggedProcess, PeerProcess
+from raftchaos.peer.local import local_peer
+from raftchaos.peer.local.local_peer import LoggedProcess, PeerProcess
 
 PROXY_NAME = "payments"
 PEER_NAMES = ("node-1", "node-2", "node-3")

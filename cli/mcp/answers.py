@@ -10,15 +10,15 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from raftchaos.analytics.results.views import InsightWarning
-from raftchaos.cluster.messages.cluster import NodeView
-from raftchaos.cluster.messages.faults import FaultTypeView
-from raftchaos.cluster.messages.reverts import RevertConfirmation
-from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
-from raftchaos.experiments.results.explanations import explain_task, explain_verdict
-from raftchaos.experiments.results.tasks import PlannedMetricProbe, PlannedStep, PreviewResponse, TaskRow, TaskView
-from raftchaos.experiments.results.unconfirmed import left_behind, node_names
-from raftchaos.experiments.results.unconfirmed_text import describe_faults
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.client.messages.cluster import NodeView
+from raftchaos.client.messages.faults import FaultTypeView
+from raftchaos.client.messages.reverts import RevertConfirmation
+from raftchaos.client.reverts.wording import advise, describe_unconfirmed
+from raftchaos.cluster.state.unconfirmed import left_behind, node_names
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
+from raftchaos.verdicts.results.tasks import PlannedMetricProbe, PlannedStep, PreviewResponse, TaskRow, TaskView
+from raftchaos.verdicts.wording.explanations import explain_task, explain_verdict
+from raftchaos.verdicts.wording.unconfirmed_text import describe_faults
 
 
 @dataclass(frozen=True)

@@ -35,18 +35,18 @@ from raftchaos.cli.mcp.answers import (
     ValidationResult,
 )
 from raftchaos.cli.mcp.scans import ScanTools
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common.errors import InvalidDocument, NotFound, RaftchaosError, UsageError
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments import scenarios
-from raftchaos.experiments.report import render_reports
-from raftchaos.experiments.results.unconfirmed_text import describe_faults
 from raftchaos.experiments.spec.templates import TEMPLATES
 from raftchaos.experiments.spec.variables import VariableOverrides
 from raftchaos.experiments.validation.document import referenced_documents, top_level_experiments
 from raftchaos.experiments.validation.loader import Document, load_files
 from raftchaos.faults.spec.catalog_text import fault_type_to_dict
 from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.verdicts.report import render_reports
+from raftchaos.verdicts.wording.unconfirmed_text import describe_faults
 
 _STATUS_WARNING_LIMIT: Final = 30  # More would crowd the assistant's context.
 _STATUS_TASK_LIMIT: Final = 10

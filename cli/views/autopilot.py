@@ -9,8 +9,8 @@ from raftchaos.cli.views.output import TableContent, escape, format_age, format_
 from raftchaos.common.text import format_names
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.messages.autopilot import AutopilotView, MemberChangeView
-    from raftchaos.cluster.messages.cluster import ClusterStatus
+    from raftchaos.client.messages.autopilot import AutopilotView, MemberChangeView
+    from raftchaos.client.messages.cluster import ClusterStatus
 
 _RECENT_CHANGE_MS: Final = 24 * 3600 * 1000
 _MAX_RECENT_CHANGES: Final = 3

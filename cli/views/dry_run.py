@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import escape, format_duration, table
 from raftchaos.cli.views.task import conditions_part, disabled_safeguards_part, mode_suffix, pods_part
-from raftchaos.experiments.report.text import format_fault
+from raftchaos.verdicts.report.text import format_fault
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.experiments.results.tasks import PlannedMetricProbe, PreviewResponse
+    from raftchaos.verdicts.results.tasks import PlannedMetricProbe, PreviewResponse
 
 ANY_NODE = "*"
 """The placeholder node of a run that is assigned to whichever node claims it first."""

@@ -13,9 +13,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from raftchaos.cli.views.output import escape, output_width, sanitize, table
-from raftchaos.experiments.report.matrix.text import NO_EXPERIMENT, matrix_table, remarks
-from raftchaos.experiments.report.tables import Table
-from raftchaos.experiments.results.dependency_matrix import MatrixCell
+from raftchaos.dependency_table.text import NO_EXPERIMENT, matrix_table, remarks
+from raftchaos.experiments.dependency_matrix import MatrixCell
+from raftchaos.verdicts.report.tables import Table
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -13,7 +13,7 @@ from raftchaos.cli.views.output import colorize, escape, table
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
-    from raftchaos.cluster.messages.cluster import NodeView
+    from raftchaos.client.messages.cluster import NodeView
 
 _MAX_SUMMARY_ROWS: Final = 8
 """With this many rows, the whole status fits on a screen."""

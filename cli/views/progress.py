@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Protocol
 from raftchaos.cli.views.output import can_redraw, colorize, escape, progress_bar, raw_stream
 from raftchaos.cli.views.task import current_activity, runs_of
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.results.explanations import explain_run, status_label
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
+from raftchaos.verdicts.wording.explanations import explain_run, status_label
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.experiments.results.tasks import RunView, StepView, TaskView
+    from raftchaos.verdicts.results.tasks import RunView, StepView, TaskView
 
 RESERVED_LINES = 5
 """The screen lines that are not available for the bars of runs.

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import escape
+from raftchaos.cluster.state.unconfirmed import UnconfirmedFault, left_behind
 from raftchaos.common.errors import RevertFailed
-from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, left_behind
-from raftchaos.experiments.results.unconfirmed_text import advise_on_faults, describe_faults
+from raftchaos.verdicts.wording.unconfirmed_text import advise_on_faults, describe_faults
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.messages.reverts import RevertConfirmation
+    from raftchaos.client.messages.reverts import RevertConfirmation
 
 
 def revert_parts(situation: str, confirmation: RevertConfirmation | None, success: str) -> list[str]:
@@ -22,7 +22,7 @@ def revert_parts(situation: str, confirmation: RevertConfirmation | None, succes
         confirmation: None if the peer stopped responding before it had asked the nodes.
         success: The clause to show if all nodes have confirmed.
     """
-    from raftchaos.cluster.reverts.wording import advise, describe_unconfirmed
+    from raftchaos.client.reverts.wording import advise, describe_unconfirmed
 
     if confirmation is not None and confirmation.reverted:
         return [f"{escape(situation)}: {success}"]

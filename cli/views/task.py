@@ -13,34 +13,23 @@ from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import colorize, escape, format_age, table
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
+from raftchaos.cluster.state.unconfirmed import UnconfirmedFault, UnconfirmedStatus
 from raftchaos.common.runs import RunId
 from raftchaos.common.text import format_names
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.results.explanations import (
-    explain_run,
-    explain_task,
-    explain_verdict,
-    status_label,
-)
-from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, UnconfirmedStatus
-from raftchaos.experiments.results.unconfirmed_text import summarize_reverts
-from raftchaos.experiments.state.statuses import (
-    FINAL_TASK_STATUSES,
-    InterruptReason,
-    RedirectPhase,
-    TaskStatus,
-    exit_code,
-)
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES, InterruptReason, RedirectPhase, TaskStatus, exit_code
 from raftchaos.proxy.results.coverage import Coverage
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
+from raftchaos.verdicts.wording.explanations import explain_run, explain_task, explain_verdict, status_label
+from raftchaos.verdicts.wording.unconfirmed_text import summarize_reverts
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from raftchaos.cli.views.output import TableContent
-    from raftchaos.experiments.report.tables import Table
-    from raftchaos.experiments.results.report import TaskReport
-    from raftchaos.experiments.results.tasks import (
+    from raftchaos.verdicts.report.tables import Table
+    from raftchaos.verdicts.results.report import TaskReport
+    from raftchaos.verdicts.results.tasks import (
         PlannedStep,
         PreviewResponse,
         ProbeOutcome,
@@ -192,7 +181,7 @@ def mode_suffix(view: TaskView | PreviewResponse) -> str:
 
 def _report_parts(report: TaskReport) -> list[RenderableType]:
     """Return the tables of what clients saw, and of the calls through the other proxies."""
-    from raftchaos.experiments.report.tables import clients_table, dependencies_table
+    from raftchaos.verdicts.report.tables import clients_table, dependencies_table
 
     return [*_totals_parts(clients_table(report).without_details()), *_totals_parts(dependencies_table(report))]
 

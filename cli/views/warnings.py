@@ -17,7 +17,7 @@ from raftchaos.cli.views.output import escape, format_duration
 from raftchaos.common.text import format_names
 
 if TYPE_CHECKING:
-    from raftchaos.cluster.messages.cluster import ClusterStatus
+    from raftchaos.client.messages.cluster import ClusterStatus
 
 _MAX_SEPARATE_WARNINGS: Final = 6
 """If there are more warnings than this, those with the same metric and urgency are shown as one."""
@@ -65,7 +65,7 @@ def _styled(text: str, status: InsightStatus) -> str:
 
 def next_limit_lines(status: ClusterStatus) -> list[str]:
     """Return the markup of a line for each resource that will run out next, and of one for those that are left out."""
-    from raftchaos.cluster.next_limits import next_limits_note
+    from raftchaos.client.next_limits import next_limits_note
 
     next_limits = status.next_limits[:LISTED_NEXT_LIMITS]
     lines = []

@@ -8,8 +8,8 @@ from typing import Final
 
 from msgspec.structs import fields
 
-from raftchaos.peer.api.route_spec import Route
-from raftchaos.peer.api.routes import PREFIX, ROUTES
+from raftchaos.api.route_spec import Route
+from raftchaos.api.routes import PREFIX, ROUTES
 
 _TABLE: Final = re.compile(r"(?<=\n\|---\|---\|---\|---\|---\|\n)(\|.*\n)*")
 _COMMON_PARAMETERS: Final = {"consistency", "atLeast"}

@@ -50,7 +50,7 @@ from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.records.record import Count, Text
 from raftchaos.common.text import clip
-from raftchaos.probes.traffic.traffic_bucket import PendingRequests, RequestTotals
+from raftchaos.measurements.traffic_bucket import PendingRequests, RequestTotals
 
 MAX_HEALTH_SAMPLES: Final = 12
 """The maximum number of health samples that a node keeps. Together, they cover one minute."""

@@ -1,6 +1,6 @@
 """Keeps the secret values of experiments out of the rest of the replicated state, and out of backups.
 
-`raftchaos.experiments.state.secrets` states the invariant. Summaries, events, notifications and cells are all derived
+`raftchaos.cluster.state.secrets` states the invariant. Summaries, events, notifications and cells are all derived
 from commands, so they cannot quote a secret that `conceal_command` has removed.
 """
 
@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.secrets import concealer_of_task, task_without_secrets
 from raftchaos.cluster.state_machine import commands
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.runs import RunId
-from raftchaos.experiments.state.secrets import concealer_of_task, task_without_secrets, without_secrets
+from raftchaos.experiments.secrets import without_secrets
 
 
 def conceal_command(state: ClusterState, command: commands.Command) -> commands.Command:

@@ -53,7 +53,7 @@ class Event(Record, frozen=True):
     run: str = ""
     node: str = ""
     data: dict[str, Any] = field(default_factory=dict)
-    """The details. The `reason` of a task or a hook is typed data until `raftchaos.cluster.event_text` words it."""
+    """The details. The `reason` of a task or a hook is typed data until `verdicts.wording.event_text` words it."""
 
     def to_dict(self) -> dict[str, Any]:
         """Return the event as the API presents it."""

@@ -159,7 +159,7 @@ class Fault(Protocol):
     def revert_seconds(self) -> float:
         """The longest time that `revert` takes.
 
-        This time plus `raftchaos.peer.agent.agent.REVERT_SLACK` must not exceed `limits.REVERT_BUDGET`.
+        This time plus `raftchaos.node.agent.agent.REVERT_SLACK` must not exceed `limits.REVERT_BUDGET`.
         """
         ...
 

@@ -24,7 +24,7 @@ from typing import BinaryIO, Final, cast
 
 import msgspec
 
-from raftchaos.cluster.messages.access import AuditGap, AuditLine
+from raftchaos.cluster.state_machine.audit import AuditGap, AuditLine
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.system.files import DISK_FULL_ERRNOS, write_all, write_atomically
 

@@ -11,18 +11,18 @@ import logging
 import re
 from typing import Any
 
-from raftchaos.cluster.event_text import with_reason_text
-from raftchaos.cluster.planning.estimate import StepStatus, step_status
-from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.cluster.state_machine.task_summary import decode_summary
+from raftchaos.cluster.admission.estimate import StepStatus, step_status
+from raftchaos.cluster.state import run_reasons
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.progress import FAILING_STATES, Progress, slot_of, slots
+from raftchaos.cluster.state.runs import ENDED_RUN_STATUSES, Run
+from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.system.logs import log_context
-from raftchaos.experiments.state import run_reasons
-from raftchaos.experiments.state.progress import FAILING_STATES, Progress, slot_of, slots
-from raftchaos.experiments.state.runs import ENDED_RUN_STATUSES, Run
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
+from raftchaos.verdicts.wording.event_text import with_reason_text
 
 log = logging.getLogger(__name__)
 

@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from msgspec import to_builtins
 
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common import limits
 from raftchaos.common.errors import (
     ApiServerFailed,
@@ -34,9 +34,7 @@ from raftchaos.common.errors import (
 )
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.results.tasks import TaskRow
-from raftchaos.experiments.results.unconfirmed_text import summarize_reverts
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.documents import format_refusal, prepare_submission, to_document
@@ -55,6 +53,8 @@ from raftchaos.operator.reconcile import (
 )
 from raftchaos.operator.schedules import SCHEDULE_POLL_SECONDS, ScheduleReconciler
 from raftchaos.operator.status import ResourcePhase, ResourceStatus, format_timestamp
+from raftchaos.verdicts.results.tasks import TaskRow
+from raftchaos.verdicts.wording.unconfirmed_text import summarize_reverts
 
 _POLL_INTERVAL_SECONDS: Final = 1.0  # The loop polls only while some resource needs an action.
 _RETRY_DELAY_SECONDS: Final = 3.0

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT, in_cluster_url
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.operator.admission import AdmissionWebhook

@@ -15,7 +15,7 @@ from raftchaos.analytics.resources.catalog import DiscoveryFile
 from raftchaos.analytics.results.resources import Discovery, ResourceOutcome
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.analytics.spec.objective_file import read_model, read_objectives
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.files import read_text

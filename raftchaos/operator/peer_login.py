@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from raftchaos.cluster.client.endpoints import Credentials, NotSentError
+from raftchaos.client.endpoints import Credentials, NotSentError
 from raftchaos.common.errors import ApiServerFailed
 from raftchaos.common.identity.service_accounts import PodAccount
 from raftchaos.common.system.clock import Clock

@@ -11,10 +11,10 @@ from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.schema.errors import Origin, Path, Problems
 from raftchaos.common.schema.names import SYSTEM_NAMESPACES
 from raftchaos.common.schema.violations import ForbiddenByPolicy
+from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.spec.safety import Safety
 from raftchaos.experiments.spec.variables import render_document
-from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLimits
-from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.experiments.statuses import CoordinationMode
 from raftchaos.faults.spec.safeguards import SELF_HARM
 from raftchaos.probes.spec.http_requests import PLACEHOLDER, parse_json_body
 

@@ -10,17 +10,17 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-from raftchaos.cluster.client import Client
-from raftchaos.cluster.messages.schedules import ScheduleView
+from raftchaos.client.api_client import Client
+from raftchaos.client.messages.schedules import ScheduleView
 from raftchaos.common.errors import InvalidDocument, NotFound, Refused, UsageError
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.results.tasks import TaskRow
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.documents import format_refusal, prepare_submission
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.reconcile import ExperimentResource
 from raftchaos.operator.status import ResourcePhase, ResourceStatus, format_timestamp
+from raftchaos.verdicts.results.tasks import TaskRow
 
 SCHEDULE_POLL_SECONDS: Final = 10.0
 """How often a schedule is polled. This is less often than for a task, because a schedule changes only when it fires."""

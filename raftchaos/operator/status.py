@@ -12,11 +12,11 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.unconfirmed import node_names, of_ended_runs
 from raftchaos.common.schema.base import SchemaOverride, SpecModel
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.results.explanations import explain_task, explain_verdict
-from raftchaos.experiments.results.tasks import TaskRow
-from raftchaos.experiments.results.unconfirmed import node_names, of_ended_runs
+from raftchaos.verdicts.results.tasks import TaskRow
+from raftchaos.verdicts.wording.explanations import explain_task, explain_verdict
 
 # Progress is rounded down to a multiple of this. Otherwise each experiment would cause one status write per second.
 _PROGRESS_STEP_PERCENT: Final = 5

@@ -3,7 +3,7 @@
 A *scenario* is a reusable set of faults to which an experiment can refer.
 
 Any user who may create a resource could write one that takes very long to parse. Parsing therefore runs in worker
-processes (`raftchaos.experiments.validator_pool`), which are killed if they exceed a time limit. Each *caller*, a user
+processes (`ValidatorPool`), which are killed if they exceed a time limit. Each *caller*, a user
 or a namespace, can have only one document parsed at a time.
 """
 
@@ -16,9 +16,9 @@ import msgspec
 
 from raftchaos.common.records.record import Record
 from raftchaos.common.schema.errors import Origin, Problems
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import check_size, parse_submission
-from raftchaos.experiments.validator_pool import ValidatorPool
+from raftchaos.experiments.validation.validator_pool import ValidatorPool
 from raftchaos.operator.policy import OperatorPolicy, Spec, risk_warnings
 
 _ALL_NAMESPACES: Final = ""

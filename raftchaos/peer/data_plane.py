@@ -14,6 +14,9 @@ import json
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
+from raftchaos.api.toxiproxy.backend import PeerToxiproxyBackend
+from raftchaos.api.toxiproxy.server import ToxiproxyServer
+from raftchaos.api.toxiproxy.unmanaged import UnmanagedFaults
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.identity.usage_lock import TaskOwners
 from raftchaos.common.node_selection import NODE_LABEL
@@ -22,13 +25,10 @@ from raftchaos.faults.base import Host
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor, reaper_command, reaper_lock_path
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.selection.resolver import ServiceResolver
-from raftchaos.peer.agent.agent import Agent
-from raftchaos.peer.agent.data_directory import StoredIdentity
-from raftchaos.peer.agent.proxy_manager import ProxyManager
-from raftchaos.peer.config import PeerSettings
-from raftchaos.peer.toxiproxy.backend import PeerToxiproxyBackend
-from raftchaos.peer.toxiproxy.server import ToxiproxyServer
-from raftchaos.peer.toxiproxy.unmanaged import UnmanagedFaults
+from raftchaos.node.agent.agent import Agent
+from raftchaos.node.config import PeerSettings
+from raftchaos.node.data_directory import StoredIdentity
+from raftchaos.node.proxies.proxy_manager import ProxyManager
 from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 

@@ -1,6 +1,6 @@
 """A fork server for the sandboxed workers that parse and validate documents, such as experiment definitions.
 
-In the main raftchaos process, `raftchaos.experiments.validator_pool` starts this server as `python -m
+In the main raftchaos process, `raftchaos.experiments.validation.validator_pool` starts this server as `python -m
 raftchaos.peer.validator_process`. Even API callers with read-only access can submit documents, so the workers have no
 privileges: they can only compute and respond.
 """
@@ -30,7 +30,12 @@ from raftchaos.common.schema.safe_regex import validate_regex
 from raftchaos.common.subprocesses import sandbox
 from raftchaos.common.system import portability
 from raftchaos.experiments import scenarios
-from raftchaos.experiments.validator_pool import LENGTH_PREFIX_BYTES, STATUS_INTERNAL_ERROR, STATUS_INVALID, STATUS_OK
+from raftchaos.experiments.validation.validator_pool import (
+    LENGTH_PREFIX_BYTES,
+    STATUS_INTERNAL_ERROR,
+    STATUS_INVALID,
+    STATUS_OK,
+)
 from raftchaos.faults.plugins import packages
 
 _PRELOADED_PACKAGES: Final = (
@@ -41,14 +46,14 @@ _PRELOADED_PACKAGES: Final = (
     "raftchaos.proxy.spec",
     "raftchaos.faults.catalog",
     "raftchaos.faults.spec",
-    "raftchaos.experiments.results",
+    "raftchaos.verdicts.results",
     "raftchaos.experiments.spec",
     "raftchaos.experiments.validation",
-    "raftchaos.cluster.messages",
+    "raftchaos.client.messages",
 )
 """The packages that declare and validate documents. Workers may need any of their modules."""
 _PRELOADED_MODULES: Final = (
-    "raftchaos.cluster.planning.dry_run",
+    "raftchaos.leader.planning.dry_run",
     "raftchaos.operator.validation",
     "cronsim",
     "difflib",

@@ -17,10 +17,13 @@ from typing import Final
 
 from raftchaos._version import VERSION
 from raftchaos.analytics.results.views import NodeWarnings
+from raftchaos.api.auth import ListenerPolicy
+from raftchaos.api.events import EventFeed
+from raftchaos.api.handlers.reports import collect_report
+from raftchaos.api.server import ApiServer
+from raftchaos.api.survey import own_warnings, survey_nodes
 from raftchaos.cluster.autopilot.members import Departure
-from raftchaos.cluster.log_clock import LogClock
-from raftchaos.cluster.messages.autopilot import RejoinOutcome
-from raftchaos.cluster.no_quorum import full_disk_remedy
+from raftchaos.cluster.state.autopilot import RejoinOutcome
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import Halted, HostEnvironmentError, Refused
@@ -33,54 +36,51 @@ from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.faults.results.inventory import NodeInventory
 from raftchaos.faults.selection.resolver import ServiceResolver
+from raftchaos.leader.cell_recorder import CellRecorder
+from raftchaos.leader.loop import Leader
+from raftchaos.leader.members.autopilot import Autopilot
+from raftchaos.leader.members.member_polls import MemberPolls
+from raftchaos.leader.members.membership import MembershipManager
+from raftchaos.leader.pod_replacements import PodReplacementFinder
+from raftchaos.leader.reporting import Reporting
+from raftchaos.leader.scheduler import Scheduler
 from raftchaos.monitoring.metrics.counts import PeerCounters
-from raftchaos.peer.agent.agent import Agent
-from raftchaos.peer.agent.autopilot import Autopilot
-from raftchaos.peer.agent.capability_check import CapabilityChecker
-from raftchaos.peer.agent.context import PeerContext
-from raftchaos.peer.agent.data_directory import DataDirectory
-from raftchaos.peer.agent.halts import LocalHalts
-from raftchaos.peer.agent.known_secrets import KnownSecrets
-from raftchaos.peer.agent.leader import Leader
-from raftchaos.peer.agent.lease_renewer import LeaseRenewer
-from raftchaos.peer.agent.member_polls import MemberPolls
-from raftchaos.peer.agent.membership import MembershipManager
-from raftchaos.peer.agent.pod_replacements import PodReplacementFinder
-from raftchaos.peer.agent.registration import Registration
-from raftchaos.peer.agent.revert_check import RevertChecker
-from raftchaos.peer.agent.scheduler import Scheduler
-from raftchaos.peer.agent.state_comparison import StateComparison
-from raftchaos.peer.api.auth import ListenerPolicy
-from raftchaos.peer.api.backend import PeerBackend
-from raftchaos.peer.api.events import EventFeed
-from raftchaos.peer.api.handlers.reports import collect_report
-from raftchaos.peer.api.server import ApiServer
-from raftchaos.peer.api.survey import own_warnings, survey_nodes
-from raftchaos.peer.cell_recorder import CellRecorder
-from raftchaos.peer.config import PeerSettings
+from raftchaos.node.agent.agent import Agent
+from raftchaos.node.agent.capability_check import CapabilityChecker
+from raftchaos.node.agent.halts import LocalHalts
+from raftchaos.node.agent.known_secrets import KnownSecrets
+from raftchaos.node.agent.lease_renewer import LeaseRenewer
+from raftchaos.node.agent.owned_tasks import cancel_abandoned_tasks
+from raftchaos.node.agent.registration import Registration
+from raftchaos.node.agent.revert_check import RevertChecker
+from raftchaos.node.agent.state_comparison import StateComparison
+from raftchaos.node.config import PeerSettings
+from raftchaos.node.context import PeerContext
+from raftchaos.node.data_directory import DataDirectory
+from raftchaos.node.health.drift_check import DriftChecker
+from raftchaos.node.health.processes import PeerProcesses
+from raftchaos.node.health.readiness import ReadinessMonitor
+from raftchaos.node.health.reports import HealthReports
+from raftchaos.node.joining.address_book import keep_address_book
+from raftchaos.node.joining.handover import Handover
+from raftchaos.node.joining.join import advertised_address, request_join, wait_for_membership
+from raftchaos.node.joining.peer_replica import PeerReplica
+from raftchaos.node.joining.rejoin import Rejoiner, request_rejoin
+from raftchaos.node.kubernetes.duties import KubernetesDuties
+from raftchaos.node.log_clock import LogClock
+from raftchaos.node.observation.probe_manager import Monitoring
+from raftchaos.node.security.cert_rotation import CertificateManager
+from raftchaos.node.security.identity import PeerIdentity
+from raftchaos.node.services.dependency_lookup import DependencyLookup
+from raftchaos.node.services.discovery import Discovery
+from raftchaos.node.services.service_catalog import InventoryPublisher, ServiceCatalog
+from raftchaos.node.services.service_lookup import ServiceLookup
+from raftchaos.peer.backend import PeerBackend
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
-from raftchaos.peer.dependency_lookup import DependencyLookup
-from raftchaos.peer.discovery import Discovery
-from raftchaos.peer.health.drift_check import DriftChecker
-from raftchaos.peer.health.processes import PeerProcesses
-from raftchaos.peer.health.readiness import ReadinessMonitor
-from raftchaos.peer.health.reports import HealthReports
-from raftchaos.peer.kubernetes.duties import KubernetesDuties
-from raftchaos.peer.lifecycle.address_book import keep_address_book
-from raftchaos.peer.lifecycle.handover import Handover
-from raftchaos.peer.lifecycle.join import advertised_address, request_join, wait_for_membership
 from raftchaos.peer.lifecycle.join_hint import startup_message
-from raftchaos.peer.lifecycle.owned_tasks import cancel_abandoned_tasks
-from raftchaos.peer.lifecycle.peer_replica import PeerReplica
-from raftchaos.peer.lifecycle.rejoin import Rejoiner, request_rejoin
 from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
-from raftchaos.peer.observation.probe_manager import Monitoring
-from raftchaos.peer.observation.reporting import Reporting
-from raftchaos.peer.security.cert_rotation import CertificateManager
-from raftchaos.peer.security.identity import PeerIdentity
-from raftchaos.peer.service_catalog import InventoryPublisher, ServiceCatalog
-from raftchaos.peer.service_lookup import ServiceLookup
+from raftchaos.raft.no_quorum import full_disk_remedy
 
 _CLOSE_TIMEOUT_SECONDS: Final = 5.0  # Per component.
 

@@ -15,7 +15,6 @@ files and sockets from *helper* processes, through a remote procedure call clien
 - `metrics` reads series from Prometheus, and finds out which period of time the value of a PromQL query describes.
 - `load` sends loads, `write_audit` verifies their writes, and `jobs` follows the jobs of a queue.
 - `service` counts the packets of a service that a `service` probe watches.
-- `traffic` has the records in which requests and calls are counted.
 - `runtime` runs the child processes and their helpers, and `__main__` is the entry point of a child.
 
 DESIGN.md gives the reasons for this design.

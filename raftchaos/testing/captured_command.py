@@ -14,7 +14,7 @@ from raftchaos.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.capture.router import CapturedDependency
 from raftchaos.capture.session import Capture
 from raftchaos.capture.untouched import UntouchedDestination
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common.errors import NotFound
 from raftchaos.testing.injection import FaultInjector, Proxy, background_loop, run_on
 

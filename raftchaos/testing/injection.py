@@ -21,13 +21,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from raftchaos.cluster.client import Client
-from raftchaos.cluster.reverts.wording import unconfirmed_error
+from raftchaos.client.api_client import Client
+from raftchaos.client.reverts.wording import unconfirmed_error
+from raftchaos.cluster.state.run_reasons import FIRST_ATTEMPT_LATE
 from raftchaos.common.errors import Halted, InjectionFailed, InvalidDocument, RaftchaosError, Refused
 from raftchaos.common.network.address import UNIX_PREFIX, parse_address
 from raftchaos.common.schema.errors import closest_match
-from raftchaos.experiments.state.run_reasons import FIRST_ATTEMPT_LATE
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
 from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
 from raftchaos.proxy.results.coverage import Coverage
 from raftchaos.proxy.results.coverage_text import describe_misses
@@ -35,7 +35,7 @@ from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 from raftchaos.testing.shared_peer import NODE_NAME, Member
 
 if TYPE_CHECKING:
-    from raftchaos.experiments.results.tasks import TaskView
+    from raftchaos.verdicts.results.tasks import TaskView
 
 
 _MAX_FAULT_SECONDS: Final = 3600.0

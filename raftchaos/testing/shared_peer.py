@@ -21,8 +21,8 @@ from raftchaos.common.subprocesses import spawn
 from raftchaos.common.subprocesses.ports import free_ports
 from raftchaos.common.system.files import is_locked
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
-from raftchaos.peer import local_peer
-from raftchaos.peer.temporary_peer import startup_lock, use_temporary_peer
+from raftchaos.peer.local import local_peer
+from raftchaos.peer.local.temporary_peer import startup_lock, use_temporary_peer
 
 NODE_NAME: Final = "tests"
 """The name of the shared peer, which experiments use to target it."""

@@ -22,10 +22,10 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from raftchaos._version import VERSION
-from raftchaos.cluster.consensus.replica import Replica, ReplicaConfig
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.node.data_directory import DataDirectory
+from raftchaos.raft.replica import Replica, ReplicaConfig
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
 from tests.support.processes.http_traffic import Upstream
 

@@ -32,22 +32,22 @@ CORE = " ".join(f"unit/cluster/state_machine/test_{part}.py" for part in ("nodes
 LEASES = "unit/cluster/leases/test_leases_node.py unit/cluster/leases/test_leases_leader.py"
 SCHEDULES = f"{LEASES} unit/cluster/leases/test_leases_random.py"
 UNCONFIRMED = "unit/cluster/state_machine/test_unconfirmed_faults.py"
-PEERS = "unit/peer/agent"
+PEERS = "unit/node/agent unit/node/proxies unit/leader"
 FAULTS = "unit/faults/test_executor.py"
 BOUNDS = "unit/faults/test_cgroups.py"
-CORRECTIONS = "unit/cluster/consensus/test_corrections.py"
-ELECTIONS = "unit/cluster/consensus/test_elections.py"
-FLOW_CONTROL = "unit/cluster/consensus/test_flow_control.py"
-STORAGE = "unit/cluster/consensus/test_wal.py"
-FULL_DISK = "unit/cluster/consensus/test_full_disk.py"
-RECOVERY = "unit/cluster/consensus/test_data_loss_recovery.py"
+CORRECTIONS = "unit/raft/test_corrections.py"
+ELECTIONS = "unit/raft/test_elections.py"
+FLOW_CONTROL = "unit/raft/test_flow_control.py"
+STORAGE = "unit/raft/test_wal.py"
+FULL_DISK = "unit/raft/test_full_disk.py"
+RECOVERY = "unit/raft/test_data_loss_recovery.py"
 TRANSCRIPT = "simulation/test_transcripts.py::test_transcript_reproduces_its_output"
-JUDGED = "unit/experiments/evaluation/test_steady_state.py unit/experiments/evaluation/test_traffic_verdicts.py"
+JUDGED = "unit/verdicts/evaluation/test_steady_state.py unit/verdicts/evaluation/test_traffic_verdicts.py"
 REQUEST_PLANS = "unit/probes/test_http_requests.py"
 SESSIONS = "unit/probes/test_http_session.py"
-BASELINES = "unit/experiments/evaluation/test_response_baselines.py"
+BASELINES = "unit/verdicts/evaluation/test_response_baselines.py"
 SHAPES = "unit/probes/test_response_baseline.py"
-REDIRECTS = "unit/cluster/planning/test_redirects.py"
+REDIRECTS = "unit/leader/planning/test_redirects.py"
 SAFEGUARDS = "system/faults/network/test_safeguards.py"
 SELECTION = "unit/faults/test_selection.py"
 SCAN_LEASE = "unit/scan/proxies/test_trial_host.py"
@@ -63,7 +63,7 @@ REPLACED = f"{TRANSCRIPT}[a_removed_node_comes_back_as_a_new_member]"
 
 def correction(name: str, function: str, body: str) -> Mutant:
     """Return the mutant that replaces the whole body of one correction of PySyncObj."""
-    return Mutant(name, f"cluster.consensus.raft.corrections:{function}", "", CORRECTIONS, body)
+    return Mutant(name, f"raft.protocol.corrections:{function}", "", CORRECTIONS, body)
 
 
 MUTANTS = (
@@ -91,29 +91,29 @@ MUTANTS = (
     ),
     Mutant(
         "a name is looked up only in the environment of its task",
-        "peer.service_lookup:live_nodes",
+        "node.services.service_lookup:live_nodes",
         "",
         SELECTION,
         "return list(nodes)",
     ),
     Mutant(
         "a dependency is not looked up without a node that may run it",
-        "peer.dependency_lookup:DependencyLookup._look_up",
+        "node.services.dependency_lookup:DependencyLookup._look_up",
         "silent_nodes",
-        "unit/peer/test_dependency_lookup.py",
+        "unit/node/services/test_dependency_lookup.py",
     ),
     Mutant(
         "the catalog does not keep the inventory of a silent node",
-        "peer.service_catalog:ServiceCatalog._update_watches",
+        "node.services.service_catalog:ServiceCatalog._update_watches",
         "confirmed_at",
-        "unit/peer/test_dependency_lookup.py",
+        "unit/node/services/test_dependency_lookup.py",
     ),
     # ---- the nodes' reports
     Mutant(
         "an old report does not show that a node is healthy",
-        "peer.health.reports:HealthReports._kept_reports",
+        "node.health.reports:HealthReports._kept_reports",
         "MAX_AGE_SECONDS",
-        "unit/peer/test_health_reports.py",
+        "unit/node/health/test_health_reports.py",
         "True",
     ),
     # ---- the redirects of a task
@@ -132,28 +132,28 @@ MUTANTS = (
     ),
     Mutant(
         "redirects must fit the mode and the limits of their task",
-        "cluster.planning.admission:_check_redirects",
+        "cluster.admission.admission:_check_redirects",
         "",
         REDIRECTS,
         "return []",
     ),
     Mutant(
         "the limits of a task apply for as long as its redirect",
-        "cluster.planning.blast_radius:BlastRadius.__init__",
+        "cluster.admission.blast_radius:BlastRadius.__init__",
         "_redirecting_task_ids is_redirect",
         REDIRECTS,
         "self._redirecting_task_ids = set()",
     ),
     Mutant(
         "a redirect begins before its faults",
-        "cluster.planning.redirects:gate_on_start",
+        "leader.planning.redirects:gate_on_start",
         "",
         REDIRECTS,
         "return commands",
     ),
     Mutant(
         "a task that holds a redirect does not wait forever for another",
-        "cluster.planning.redirects:supervise",
+        "leader.planning.redirects:supervise",
         "GRANT_TIMEOUT_SECONDS",
         REDIRECTS,
     ),
@@ -172,34 +172,34 @@ MUTANTS = (
     ),
     Mutant(
         "a failed redirect is not blamed on the service",
-        "experiments.evaluation.redirects:first_failed_redirect",
+        "verdicts.evaluation.redirects:first_failed_redirect",
         "",
         REDIRECTS,
         "return None",
     ),
     Mutant(
         "a service must recover from the start and the end of a redirect",
-        "experiments.evaluation.redirects:explain_switch",
+        "verdicts.evaluation.redirects:explain_switch",
         "",
         REDIRECTS,
         "return None",
     ),
     Mutant(
         "the errors at the start of a redirect do not count",
-        "experiments.evaluation.task_monitor:TaskMonitor.on_sample",
+        "verdicts.evaluation.task_monitor:TaskMonitor.on_sample",
         "baseline_since_ms",
         REDIRECTS,
     ),
     # ---- leases
     Mutant(
         "lease rule 1: replies from earlier terms do not count",
-        "cluster.consensus.raft.node:RaftNode._on_message_with_term",
+        "raft.protocol.node:RaftNode._on_message_with_term",
         "is_from_earlier_term",
         CORRECTIONS,
     ),
     Mutant(
         "lease rule 1: a leader first commits an entry of its own",
-        "peer.agent.leader:Leader._may_act",
+        "leader.loop:Leader._may_act",
         "is_announced",
         PEERS,
         "return True",
@@ -226,7 +226,7 @@ MUTANTS = (
     ),
     Mutant(
         "lease rule 4: a node registers only after reverting",
-        "peer.agent.registration:Registration.run",
+        "node.agent.registration:Registration.run",
         "_is_clean",
         PEERS,
     ),
@@ -267,7 +267,7 @@ MUTANTS = (
     ),
     Mutant(
         "an observer answers again before it is promoted",
-        "cluster.consensus.raft.flow_control:FlowControl.update_followers",
+        "raft.protocol.flow_control:FlowControl.update_followers",
         "_prompt_followers match_index",
         FLOW_CONTROL,
     ),
@@ -279,17 +279,17 @@ MUTANTS = (
     ),
     Mutant(
         "a drained node is skipped even if it has failed",
-        "cluster.planning.modes:skip_reason",
+        "leader.planning.modes:skip_reason",
         "drained",
-        "unit/cluster/planning/test_modes.py",
+        "unit/leader/planning/test_modes.py",
         "node.drained and node.status is not NodeStatus.FAILED",
     ),
     # ---- wrong clocks
     Mutant(
         "log time does not jump during a task",
-        "cluster.log_clock:LogClock.wall",
+        "node.log_clock:LogClock.wall",
         "MAX_DRIFT_SECONDS",
-        "unit/cluster/test_log_clock.py",
+        "unit/node/test_log_clock.py",
     ),
     Mutant(
         "log time does not go back during a task",
@@ -328,7 +328,7 @@ MUTANTS = (
     ),
     Mutant(
         "an objective is suspended without its token",
-        "cluster.state_machine.objectives:StoredObjective.is_suspended",
+        "cluster.state.objectives:StoredObjective.is_suspended",
         "",
         "unit/cluster/state_machine/test_objectives.py",
         "return False",
@@ -342,16 +342,16 @@ MUTANTS = (
     ),
     Mutant(
         "a revert is confirmed only if no node is missing",
-        "cluster.reverts.confirmation:_confirmation",
+        "client.reverts.confirmation:_confirmation",
         "",
-        "unit/peer/agent/test_revert_check.py",
+        "unit/node/agent/test_revert_check.py",
         "return RevertConfirmation(True, True, tuple(sorted(confirmed)), tuple(unconfirmed), knows_all_nodes)",
     ),
     Mutant(
         "a node confirms only if its undo journal has no open record",
-        "peer.agent.agent:Agent.unreverted_faults",
+        "node.agent.agent:Agent.unreverted_faults",
         "",
-        "unit/peer/agent/test_revert_check.py",
+        "unit/node/agent/test_revert_check.py",
         "return []",
     ),
     Mutant(
@@ -363,9 +363,9 @@ MUTANTS = (
     ),
     Mutant(
         "a restarted peer reports the faults that remain from before",
-        "peer.agent.reconcile:_report_stuck_leftovers",
+        "node.agent.reconcile:_report_stuck_leftovers",
         "is_leftover is_unreported",
-        "unit/peer/agent/test_agent.py",
+        "unit/node/agent/test_agent.py",
     ),
     Mutant(
         "the failed revert of a node that was lost counts toward the blast radius",
@@ -383,98 +383,98 @@ MUTANTS = (
     ),
     Mutant(
         "a dismissed fault is not called reverted",
-        "cluster.reverts.confirmation:_confirmation",
+        "client.reverts.confirmation:_confirmation",
         "unchecked knows_all_nodes left_behind",
-        "unit/cluster/test_revert_confirmation.py",
+        "unit/client/test_revert_confirmation.py",
         "unchecked = left_behind(unchecked); settled = knows_all_nodes and not unconfirmed_nodes and not unchecked",
     ),
     Mutant(
         "only a halt in the log exempts a node from confirming",
-        "cluster.reverts.confirmation:exempt_nodes",
+        "client.reverts.confirmation:exempt_nodes",
         "halted",
-        "unit/cluster/test_revert_confirmation.py",
+        "unit/client/test_revert_confirmation.py",
     ),
     Mutant(
         "a node with an unconfirmed run must confirm a committed halt",
-        "cluster.reverts.confirmation:exempt_nodes",
+        "client.reverts.confirmation:exempt_nodes",
         "nodes_to_confirm",
-        "unit/peer/agent/test_revert_check.py",
+        "unit/node/agent/test_revert_check.py",
         "return list(nodes_to_confirm(state, None))",
     ),
     Mutant(
         "no node is exempt while a halt is not committed",
-        "peer.agent.revert_check:RevertChecker._exempt_nodes",
+        "node.agent.revert_check:RevertChecker._exempt_nodes",
         "uncommitted",
-        "unit/peer/agent/test_revert_check.py",
+        "unit/node/agent/test_revert_check.py",
     ),
     Mutant(
         "no node is exempt according to a state that may be out of date",
-        "peer.agent.revert_check:RevertChecker._exempt_nodes",
+        "node.agent.revert_check:RevertChecker._exempt_nodes",
         "_knows_all_nodes",
-        "unit/peer/agent/test_revert_check.py",
+        "unit/node/agent/test_revert_check.py",
     ),
     Mutant(
         "an exemption is confirmed by the leader",
-        "peer.agent.revert_check:RevertChecker.confirm",
+        "node.agent.revert_check:RevertChecker.confirm",
         "read_barrier",
-        "unit/peer/agent/test_revert_check.py",
+        "unit/node/agent/test_revert_check.py",
         "pass",
     ),
     Mutant(
         "a fault that an exempt node reports is an obstacle",
-        "cluster.reverts.confirmation:_reports_faults",
+        "client.reverts.confirmation:_reports_faults",
         "",
-        "unit/cluster/test_revert_confirmation.py",
+        "unit/client/test_revert_confirmation.py",
         "return False",
     ),
     Mutant(
         "a node confirms nothing for another one of its name",
-        "cluster.reverts.confirmation:_identity",
+        "client.reverts.confirmation:_identity",
         "",
-        "unit/cluster/test_revert_confirmation.py",
+        "unit/client/test_revert_confirmation.py",
         "return _NodeIdentity(name, None)",
     ),
     Mutant(
         "a new node is granted no run of a task that selected a removed one",
-        "experiments.state.tasks:Task.may_affect",
+        "cluster.state.tasks:Task.may_affect",
         "",
-        "unit/cluster/planning/test_replaced_targets.py",
+        "unit/leader/planning/test_replaced_targets.py",
         "return node in self.targets",
     ),
     Mutant(
         "the runs of a removed target are skipped although its name is taken again",
-        "cluster.planning.modes:skip_reason",
+        "leader.planning.modes:skip_reason",
         "removed_targets",
-        "unit/cluster/planning/test_replaced_targets.py",
+        "unit/leader/planning/test_replaced_targets.py",
     ),
     Mutant("no run starts during a halt", "cluster.state_machine.apply.runs:_check_start_request", "halts", CORE),
     Mutant(
         "the limit on affected nodes is enforced",
-        "cluster.planning.blast_radius:BlastRadius.find_obstacle",
+        "cluster.admission.blast_radius:BlastRadius.find_obstacle",
         "limiting_task",
         CORE,
     ),
     Mutant(
         "runs with overlapping targets wait",
-        "cluster.planning.blast_radius:BlastRadius.find_obstacle",
+        "cluster.admission.blast_radius:BlastRadius.find_obstacle",
         "shared_targets",
         CORE,
     ),
     Mutant(
         "a one-shot fault that may have happened is not repeated",
-        "experiments.state.progress:_may_repeat_lost_run",
+        "cluster.state.progress:_may_repeat_lost_run",
         "may_have_happened",
         "unit/cluster/state_machine/test_parts.py",
     ),
     Mutant(
         "sequential mode runs one node at a time",
-        "cluster.planning.blast_radius:BlastRadius.find_obstacle",
+        "cluster.admission.blast_radius:BlastRadius.find_obstacle",
         "SEQUENTIAL",
         CORE,
     ),
     Mutant(
         "unreverted runs count toward the blast radius",
-        "cluster.planning.blast_radius:runs_in_blast_radius",
+        "cluster.admission.blast_radius:runs_in_blast_radius",
         "",
         CORE,
         "return [run for run in state.runs.values() if run.live]",
@@ -547,13 +547,13 @@ MUTANTS = (
     ),
     Mutant(
         "a fault without effect cannot pass",
-        "experiments.evaluation.verdict:_first_weak_fault",
+        "verdicts.evaluation.verdict:_first_weak_fault",
         "effect_count",
         "unit/cluster/state_machine",
     ),
     Mutant(
         "a fault that lost its target cannot pass",
-        "experiments.evaluation.exposure:first_unreplaced_target",
+        "verdicts.evaluation.exposure:first_unreplaced_target",
         "",
         "verdicts/test_vanishing_targets.py",
         "return None",
@@ -568,7 +568,7 @@ MUTANTS = (
     ),
     Mutant(
         "a starting peer reverts leftover faults first",
-        "peer.lifecycle.start:_run_peer",
+        "peer.start:_run_peer",
         "start_reaper",
         "unit/peer/test_start.py",
         "pass",
@@ -626,43 +626,43 @@ MUTANTS = (
     Mutant("snapshots are verified by checksum", "common.records.checksummed:unseal", "checksum", STORAGE),
     Mutant(
         "a vote is on disk before it is used",
-        "cluster.consensus.storage.wal:DurableJournal.setCurrentTerm",
+        "raft.storage.wal:DurableJournal.setCurrentTerm",
         "_hard_state",
         STORAGE,
         "pass",
     ),
     Mutant(
         "the log is synced",
-        "cluster.consensus.storage.wal:DurableJournal._append_to_file",
+        "raft.storage.wal:DurableJournal._append_to_file",
         "fdatasync",
         STORAGE,
         "pass",
     ),
     # ---- a full disk
-    Mutant("no vote is sent that is not stored", "cluster.consensus.raft.state:RaftState.send", "disk_full", FULL_DISK),
+    Mutant("no vote is sent that is not stored", "raft.protocol.state:RaftState.send", "disk_full", FULL_DISK),
     Mutant(
         "a leader with a full disk steps down",
-        "cluster.consensus.raft.full_disk:FullDisk.follow_journal",
+        "raft.protocol.full_disk:FullDisk.follow_journal",
         "step_down",
         FULL_DISK,
         "pass",
     ),
     Mutant(
         "a write that found no space does not count as stored",
-        "cluster.consensus.storage.wal:DurableJournal._finish_write",
+        "raft.storage.wal:DurableJournal._finish_write",
         "complete",
         STORAGE,
     ),
     Mutant(
         "a batch whose sync failed is cut off",
-        "cluster.consensus.storage.wal:DurableJournal._append_to_file",
+        "raft.storage.wal:DurableJournal._append_to_file",
         "ftruncate",
         STORAGE,
         "pass",
     ),
     Mutant(
         "a log whose sync failed is written anew",
-        "cluster.consensus.storage.wal:DurableJournal.rewrite",
+        "raft.storage.wal:DurableJournal.rewrite",
         "_checkpoint_required",
         STORAGE,
         "pass",
@@ -693,179 +693,179 @@ MUTANTS = (
     correction("the voters are derived from the log", "take_voters_from_log", "pass"),
     Mutant(
         "a deposed leader forwards no decisions",
-        "cluster.consensus.raft.node:RaftNode._forwarding_attempt",
+        "raft.protocol.node:RaftNode._forwarding_attempt",
         "pop",
         CORRECTIONS,
         "return 0",
     ),
     Mutant(
         "a snapshot lists committed members",
-        "cluster.consensus.raft.snapshots:Snapshots.write",
+        "raft.protocol.snapshots:Snapshots.write",
         "configuration_at",
         CORRECTIONS,
         "configuration = state.configuration",
     ),
     Mutant(
         "entries in flight are not sent again",
-        "cluster.consensus.raft.flow_control:FlowControl._count",
+        "raft.protocol.flow_control:FlowControl._count",
         "sent_index",
         FLOW_CONTROL,
     ),
     Mutant(
         "old rejections are ignored",
-        "cluster.consensus.raft.flow_control:FlowControl.on_reply",
+        "raft.protocol.flow_control:FlowControl.on_reply",
         "attempt",
         FLOW_CONTROL,
         "True",
     ),
     Mutant(
         "a reconnected follower must acknowledge again",
-        "cluster.consensus.raft.flow_control:FlowControl.on_connected",
+        "raft.protocol.flow_control:FlowControl.on_connected",
         "progress",
         FLOW_CONTROL,
     ),
     # ---- elections and members
     Mutant(
         "planning does not delay heartbeats",
-        "peer.agent.term_planner:TermPlanner.plan",
+        "leader.term_planner:TermPlanner.plan",
         "_PLANNING_THREAD",
-        "unit/peer/agent/test_term_planner.py",
+        "unit/leader/test_term_planner.py",
         "commands, analyses = self._evaluate_and_plan(samples, state, now_ms)",
     ),
     Mutant(
         "a verdict does not delay heartbeats or other tasks",
-        "peer.agent.term_planner:TermPlanner.analyze_next",
+        "leader.term_planner:TermPlanner.analyze_next",
         "",
-        "unit/peer/agent/test_term_planner.py",
+        "unit/leader/test_term_planner.py",
         "self._queued_analyses.popitem()[1].run()",
     ),
     Mutant(
         "pre-votes are refused while the leader is alive",
-        "cluster.consensus.raft.election_timer:ElectionTimer.on_pre_vote",
+        "raft.protocol.election_timer:ElectionTimer.on_pre_vote",
         "leader_is_alive",
         ELECTIONS,
         "leader_is_alive = False",
     ),
     Mutant(
         "repeated elections lengthen the timeout",
-        "cluster.consensus.raft.election_backoff:ElectionBackoff.on_new_term",
+        "raft.protocol.election_backoff:ElectionBackoff.on_new_term",
         "factor MAX_FACTOR",
         ELECTIONS,
     ),
     Mutant(
         "the timeout stays long while the leader keeps pausing",
-        "cluster.consensus.raft.election_backoff:ElectionBackoff.on_contact",
+        "raft.protocol.election_backoff:ElectionBackoff.on_contact",
         "election_min",
         ELECTIONS,
     ),
     Mutant(
         "late heartbeats lengthen the timeout",
-        "cluster.consensus.raft.election_backoff:ElectionBackoff.on_contact",
+        "raft.protocol.election_backoff:ElectionBackoff.on_contact",
         "PRECAUTION_FACTOR",
         ELECTIONS,
     ),
     Mutant(
         "an observer does not campaign",
-        "cluster.consensus.raft.election_timer:ElectionTimer._may_campaign",
+        "raft.protocol.election_timer:ElectionTimer._may_campaign",
         "is_voter",
         ELECTIONS,
     ),
     Mutant(
         "a read is confirmed by a majority",
-        "cluster.consensus.raft.read_index:ReadIndex._is_confirmed",
+        "raft.protocol.read_index:ReadIndex._is_confirmed",
         "",
         ELECTIONS,
         "return True",
     ),
     Mutant(
         "an observer has no vote",
-        "cluster.consensus.entries:Configuration.after",
+        "raft.entries:Configuration.after",
         "members VOTER_CHANGE",
         FLOW_CONTROL,
         "members = voters",
     ),
     Mutant(
         "a removed peer learns of its removal",
-        "cluster.consensus.raft.peer_tracker:PeerTracker.follow_log",
+        "raft.protocol.peer_tracker:PeerTracker.follow_log",
         "is_leader",
         FLOW_CONTROL,
     ),
     # ---- restored backups
     Mutant(
         "a copy of a data directory is noticed",
-        "cluster.consensus.storage.hard_state:HardStateFile.detect_restore",
+        "raft.storage.hard_state:HardStateFile.detect_restore",
         "is_copy",
         STORAGE,
     ),
     Mutant(
         "an older log is noticed",
-        "cluster.consensus.storage.hard_state:HardStateFile.detect_restore",
+        "raft.storage.hard_state:HardStateFile.detect_restore",
         "log_is_older",
         STORAGE,
     ),
     Mutant(
         "every sync updates the sync marker",
-        "cluster.consensus.storage.wal:DurableJournal._write",
+        "raft.storage.wal:DurableJournal._write",
         "move_to",
         STORAGE,
         "pass",
     ),
     Mutant(
         "copies of a data directory get different incarnations",
-        "peer.agent.data_directory:DataDirectory.begin_incarnation",
+        "node.data_directory:DataDirectory.begin_incarnation",
         "randbelow",
         "unit/peer/test_shutdown.py",
         "later = previous.incarnation + 1",
     ),
     Mutant(
         "peers detect a forgotten incarnation",
-        "peer.lifecycle.peer_replica:PeerReplica.on_peer_message",
+        "node.joining.peer_replica:PeerReplica.on_peer_message",
         "previous_registration",
-        "unit/peer/test_peer_membership.py",
+        "unit/node/joining/test_peer_membership.py",
         "is_unknown_start = False",
     ),
     Mutant(
         "a leader reports what was acknowledged",
-        "cluster.consensus.raft.data_loss_recovery:DataLossRecovery.on_connected",
+        "raft.protocol.data_loss_recovery:DataLossRecovery.on_connected",
         "acknowledged_index",
         RECOVERY,
     ),
     Mutant(
         "a recovering peer does not vote",
-        "cluster.consensus.raft.node:RaftNode._on_request_vote",
+        "raft.protocol.node:RaftNode._on_request_vote",
         "recovering",
         RECOVERY,
     ),
     Mutant(
         "a recovering peer confirms no read",
-        "cluster.consensus.raft.read_index:ReadIndex.on_ping",
+        "raft.protocol.read_index:ReadIndex.on_ping",
         "recovering",
         RECOVERY,
         "True",
     ),
     Mutant(
         "a recovering peer does not count toward a quorum",
-        "cluster.consensus.raft.flow_control:FlowControl._on_acknowledgment",
+        "raft.protocol.flow_control:FlowControl._on_acknowledgment",
         "recovering",
         RECOVERY,
     ),
     Mutant(
         "a recovery ends with a new entry",
-        "cluster.consensus.raft.data_loss_recovery:DataLossRecovery.advance",
+        "raft.protocol.data_loss_recovery:DataLossRecovery.advance",
         "_confirmed_index",
         RECOVERY,
         "state.leader is not None",
     ),
     Mutant(
         "no forgotten term is used again",
-        "cluster.consensus.raft.data_loss_recovery:DataLossRecovery._continue_without_leader",
+        "raft.protocol.data_loss_recovery:DataLossRecovery._continue_without_leader",
         "adopt_term",
         RECOVERY,
         "pass",
     ),
     Mutant(
         "a restored founder follows later members",
-        "cluster.consensus.raft.state:RaftState.has_outdated_configuration",
+        "raft.protocol.state:RaftState.has_outdated_configuration",
         "",
         RECOVERY,
         "return False",
@@ -873,9 +873,9 @@ MUTANTS = (
     # ---- joining
     Mutant(
         "a new peer does not inherit the membership of its name",
-        "peer.lifecycle.join:is_admitted",
+        "node.joining.join:is_admitted",
         "nodes",
-        "unit/peer/test_peer_membership.py",
+        "unit/node/joining/test_peer_membership.py",
         "return True",
     ),
     Mutant(
@@ -887,14 +887,14 @@ MUTANTS = (
     ),
     Mutant(
         "a refused peer checks whether it was removed",
-        "cluster.consensus.transport.tcp:TcpNetwork._on_refusal",
+        "raft.transport.tcp:TcpNetwork._on_refusal",
         "on_status_change",
-        "unit/cluster/consensus/test_members.py::test_a_peer_that_had_its_removal_but_not_its_commit_learns_it",
+        "unit/raft/test_members.py::test_a_peer_that_had_its_removal_but_not_its_commit_learns_it",
         "pass",
     ),
     Mutant(
         "a promotion is confirmed only when it is complete",
-        "peer.agent.membership:MembershipManager._promote",
+        "leader.members.membership:MembershipManager._promote",
         "change_voter",
         OBSERVERS,
         "pass",
@@ -1051,61 +1051,61 @@ MUTANTS = (
     ),
     Mutant(
         "voters change only after a poll",
-        "peer.agent.autopilot:Autopilot._confirmed_change",
+        "leader.members.autopilot:Autopilot._confirmed_change",
         "reports",
         f"{AUTOPILOT}::test_only_a_peer_that_answers_replaces_a_voter",
         "return self._expected_change()",
     ),
     Mutant(
         "a poll that has waited is repeated before a change",
-        "peer.agent.autopilot:Autopilot._change_voters",
+        "leader.members.autopilot:Autopilot._change_voters",
         "reports poll first_reports",
         f"{AUTOPILOT}::test_a_voter_that_fails_while_a_poll_waits_for_another_member_prevents_the_change",
         "reports = first_reports",
     ),
     Mutant(
         "a voter that is needed keeps its name",
-        "peer.agent.membership:MembershipManager._demote_failed_voter",
+        "leader.members.membership:MembershipManager._demote_failed_voter",
         "has_majority_without",
         f"{AUTOPILOT}::test_a_failed_voter_keeps_its_name_while_another_voter_is_stopping",
     ),
     Mutant(
         "a failed node that answers is not removed",
-        "peer.agent.autopilot:Autopilot._remove_one_failed_node",
+        "leader.members.autopilot:Autopilot._remove_one_failed_node",
         "reports",
         f"{AUTOPILOT}::test_a_node_that_answers_is_not_removed",
         "True",
     ),
     Mutant(
         "a stopping voter hands over its vote",
-        "peer.agent.autopilot:Autopilot.hand_over_vote",
+        "leader.members.autopilot:Autopilot.hand_over_vote",
         "",
         f"{AUTOPILOT}::test_all_hosts_are_replaced_without_a_pause",
         "return",
     ),
     Mutant(
         "a stopping voter catches up before it gives up on a successor",
-        "peer.agent.autopilot:Autopilot._expects_change",
+        "leader.members.autopilot:Autopilot._expects_change",
         "read_barrier",
         f"{AUTOPILOT}::test_a_stopping_voter_finds_a_successor_that_has_just_joined",
         "pass",
     ),
     Mutant(
         "the autopilot can be turned off",
-        "peer.agent.autopilot:Autopilot._is_in_charge",
+        "leader.members.autopilot:Autopilot._is_in_charge",
         "enabled",
         f"{AUTOPILOT}::test_nothing_changes_while_the_autopilot_is_off",
         "True",
     ),
     Mutant(
         "no name is taken while the autopilot is off",
-        "peer.agent.membership:MembershipManager._free_name_if_failed",
+        "leader.members.membership:MembershipManager._free_name_if_failed",
         "enabled",
         f"{AUTOPILOT}::test_nothing_changes_while_the_autopilot_is_off",
     ),
     Mutant(
         "a removed observer rejoins by itself",
-        "peer.lifecycle.rejoin:Rejoiner._try_to_rejoin",
+        "node.joining.rejoin:Rejoiner._try_to_rejoin",
         "",
         f"{AUTOPILOT}::test_a_removed_observer_rejoins_without_a_restart",
         "return None",
@@ -1148,7 +1148,7 @@ MUTANTS = (
     ),
     Mutant(
         "a login identifies its cluster",
-        "cli.contexts:credentials_for",
+        "cli.peers.contexts:credentials_for",
         "candidate",
         "unit/cli/test_contexts.py",
         "login = None",
@@ -1162,14 +1162,14 @@ MUTANTS = (
     ),
     Mutant(
         "a proposing peer checks the version gate",
-        "peer.lifecycle.peer_replica:PeerReplica.propose",
+        "node.joining.peer_replica:PeerReplica.propose",
         "version_gate",
         "simulation/test_releases_side_by_side.py",
         "pass",
     ),
     Mutant(
         "the leader checks the version gate",
-        "peer.lifecycle.peer_replica:PeerReplica.propose_as_leader",
+        "node.joining.peer_replica:PeerReplica.propose_as_leader",
         "version_gate",
         "simulation/test_releases_side_by_side.py",
         "pass",
@@ -1183,7 +1183,7 @@ MUTANTS = (
     ),
     Mutant(
         "a peer hashes its state only once it has applied the requested index",
-        "peer.agent.state_comparison:StateComparison._answer_if_applied",
+        "node.agent.state_comparison:StateComparison._answer_if_applied",
         "applied_index",
         f"{PEERS}/test_state_comparison.py",
     ),
@@ -1211,9 +1211,9 @@ MUTANTS = (
     ),
     Mutant(
         "the health check syncs a voter's disk",
-        "peer.health.readiness:DiskHealth._test_write",
+        "node.health.readiness:DiskHealth._test_write",
         "fdatasync",
-        "unit/peer/test_disk_health.py",
+        "unit/node/health/test_disk_health.py",
         "pass",
     ),
     Mutant(
@@ -1238,29 +1238,29 @@ MUTANTS = (
     ),
     Mutant(
         "cross-origin requests are refused",
-        "peer.api.auth:check_same_origin",
+        "api.auth:check_same_origin",
         "_netloc_of",
-        "unit/peer/api/test_console.py",
+        "unit/api/test_console.py",
     ),
     Mutant(
         "a scraper needs a token to use an unknown host name",
-        "peer.api.auth:Guard._presents_token",
+        "api.auth:Guard._presents_token",
         "",
-        "unit/peer/api/test_callers.py",
+        "unit/api/test_callers.py",
         "return True",
     ),
     Mutant(
         "other sites cannot frame the console",
-        "peer.api.handlers.console",
+        "api.handlers.console",
         "_CONTENT_SECURITY_POLICY",
-        "unit/peer/api/test_console.py",
+        "unit/api/test_console.py",
         "_CONTENT_SECURITY_POLICY: Final = \"default-src 'none'\"",
     ),
     Mutant(
         "the webhook accepts only the API server",
         "operator.server:serve_https.review",
         "is_valid_key",
-        "unit/peer/test_unauthenticated_requests.py",
+        "unit/api/test_unauthenticated_requests.py",
     ),
     Mutant(
         "errors do not reveal environment variables",
@@ -1270,9 +1270,9 @@ MUTANTS = (
     ),
     Mutant(
         "a console link works only once",
-        "peer.console.sessions:Sessions.redeem_link",
+        "api.console.sessions:Sessions.redeem_link",
         "_link_expiry",
-        "unit/peer/console/test_console_server.py",
+        "unit/api/console/test_console_server.py",
         "self._link_expiry[code] < self._now()",
     ),
     # ---- scans
@@ -1432,14 +1432,14 @@ MUTANTS = (
     ),
     Mutant(
         "a data directory that others can write is refused",
-        "peer.agent.data_directory:DataDirectory.__init__",
+        "node.data_directory:DataDirectory.__init__",
         "check_directory_writers",
         "system/security/test_modes.py::test_a_data_directory_in_which_others_may_write_is_refused",
         "pass",
     ),
     Mutant(
         "a data directory of another version is left untouched",
-        "peer.agent.data_directory:DataDirectory.__init__",
+        "node.data_directory:DataDirectory.__init__",
         "check_format_versions",
         "unit/peer/test_stored_formats.py",
         "pass",
@@ -1458,9 +1458,9 @@ MUTANTS = (
     ),
     Mutant(
         "a schedule adds no fault to a node with a breach",
-        "peer.agent.scheduler:Scheduler._fire",
+        "leader.scheduler:Scheduler._fire",
         "run_despite_warnings",
-        "unit/peer/agent/test_scheduler.py",
+        "unit/leader/test_scheduler.py",
     ),
     Mutant(
         "unread traffic is not taken for silence",
@@ -1504,7 +1504,7 @@ MUTANTS = (
     # ---- verdicts
     Mutant(
         "the wording of a refusal is not replicated",
-        "cluster.state_machine.dedup:ResultCache.remember",
+        "cluster.state.dedup:ResultCache.remember",
         "data pack",
         "unit/cluster/state_machine/test_rewording.py",
         "data = pack(result)",
@@ -1517,72 +1517,68 @@ MUTANTS = (
     ),
     Mutant(
         "a task whose samples were lost cannot pass",
-        "experiments.evaluation.evaluator:SteadyStateEvaluator.has_lost_samples",
+        "verdicts.evaluation.evaluator:SteadyStateEvaluator.has_lost_samples",
         "",
-        "unit/peer/agent/test_term_planner.py",
+        "unit/leader/test_term_planner.py",
         "return False",
     ),
     Mutant(
         "an error in the evaluation reverts the faults",
-        "cluster.planning.after_error:plan_after_error",
+        "leader.planning.after_error:plan_after_error",
         "REVERTING",
-        "unit/cluster/planning/test_after_error.py",
+        "unit/leader/planning/test_after_error.py",
     ),
     Mutant(
         "metrics that may have missed a failure cannot pass",
-        "experiments.evaluation.metric_series:MetricSeries.blind_spot",
+        "verdicts.evaluation.metric_series:MetricSeries.blind_spot",
         "",
         "verdicts/test_metrics_lag.py",
         "return None",
     ),
-    Mutant(
-        "an experiment without a hypothesis cannot pass", "experiments.evaluation.verdict:_verdict", "BEFORE", JUDGED
-    ),
+    Mutant("an experiment without a hypothesis cannot pass", "verdicts.evaluation.verdict:_verdict", "BEFORE", JUDGED),
     Mutant(
         "a fault on a dependency that no probe uses cannot pass",
-        "experiments.evaluation.verdict:_pass_if_reached",
+        "verdicts.evaluation.verdict:_pass_if_reached",
         "RequestsNotReached",
         "verdicts",
     ),
-    Mutant(
-        "a service that does not recover fails", "experiments.evaluation.verdict:_verdict", "recovery_failure", JUDGED
-    ),
+    Mutant("a service that does not recover fails", "verdicts.evaluation.verdict:_verdict", "recovery_failure", JUDGED),
     Mutant(
         "one slow response is not a breach",
-        "experiments.evaluation.expectations:Expectation._is_outage_significant",
+        "verdicts.evaluation.expectations:Expectation._is_outage_significant",
         "",
         JUDGED,
         "return outage.measurements > 0",
     ),
     Mutant(
         "an experiment with too little coverage cannot pass",
-        "experiments.evaluation.expectations:Expectation.inconclusive_reason",
+        "verdicts.evaluation.expectations:Expectation.inconclusive_reason",
         "required_coverage",
         f"{JUDGED} verdicts",
     ),
     Mutant(
         "a service with frequent errors cannot pass",
-        "experiments.evaluation.expectations:Expectation._is_significant_share",
+        "verdicts.evaluation.expectations:Expectation._is_significant_share",
         "_BASELINE_P_VALUE",
         JUDGED,
         "return False",
     ),
     Mutant(
         "a service is watched for a while after its faults",
-        "experiments.evaluation.recovery:evaluate_recovery",
+        "verdicts.evaluation.recovery:evaluate_recovery",
         "time_to_recovery_ms",
         JUDGED,
     ),
     Mutant(
         "a new leader receives all samples again",
-        "peer.agent.sample_reporter:SampleReporter._send",
+        "node.agent.sample_reporter:SampleReporter._send",
         "_acked_number",
-        "unit/peer/agent/test_sample_reporter.py",
+        "unit/node/agent/test_sample_reporter.py",
         "pass",
     ),
     Mutant(
         "no fault is injected into an unhealthy service",
-        "cluster.planning.modes:_plan_attempts",
+        "leader.planning.modes:_plan_attempts",
         "_waits_for_health",
         JUDGED,
     ),
@@ -1595,9 +1591,9 @@ MUTANTS = (
     ),
     Mutant(
         "no fault begins before the start hooks succeed",
-        "cluster.planning.hooks:gate_on_start_hooks",
+        "leader.planning.hooks:gate_on_start_hooks",
         "_all_hooks_called",
-        "unit/cluster/planning/test_hooks.py",
+        "unit/leader/planning/test_hooks.py",
         "True",
     ),
     Mutant(
@@ -1623,36 +1619,36 @@ MUTANTS = (
     ),
     Mutant(
         "the default pods exclude those of raftchaos",
-        "peer.kubernetes.pod_lookup:choose_default_pods",
+        "node.kubernetes.pod_lookup:choose_default_pods",
         "_OWN_POD_NAMES",
-        "unit/peer/test_default_pod_lookup.py",
+        "unit/node/kubernetes/test_default_pod_lookup.py",
         "True",
     ),
     Mutant(
         "a step waits for its replaced pods",
-        "cluster.planning.modes:_plan_attempts",
+        "leader.planning.modes:_plan_attempts",
         "needs_pod_lookup",
-        "unit/cluster/planning/test_retargeting.py",
+        "unit/leader/planning/test_retargeting.py",
     ),
     Mutant(
         "a step is not repeated because its pods were replaced",
-        "experiments.state.progress:Progress.pods_after_replacement",
+        "cluster.state.progress:Progress.pods_after_replacement",
         "RETRY_PENDING",
-        "unit/cluster/planning/test_retargeting.py",
+        "unit/leader/planning/test_retargeting.py",
         "self.state(step, pod.node) is SlotState.OPEN",
     ),
     Mutant(
         "a replaced target runs for the remaining time",
-        "experiments.state.run_reasons",
+        "cluster.state.run_reasons",
         "RESUMABLE",
-        "unit/cluster/planning/test_retargeting.py",
+        "unit/leader/planning/test_retargeting.py",
         "RESUMABLE: Final = frozenset({PAUSED})",
     ),
     Mutant(
         "a late fault is not repeated if the service has suffered",
-        "experiments.evaluation.late_attempts:_unusual_errors",
+        "verdicts.evaluation.late_attempts:_unusual_errors",
         "errors usual_share",
-        "unit/cluster/planning/test_late_attempts.py",
+        "unit/leader/planning/test_late_attempts.py",
         "True",
     ),
     # ---- secrets
@@ -1733,14 +1729,14 @@ MUTANTS = (
     ),
     Mutant(
         "init writes no password into a document",
-        "cli.onboarding.credentials:Secrets.protect_data",
+        "onboarding.credentials:Secrets.protect_data",
         "_EMBEDDED_PASSWORD",
-        "unit/cli/onboarding/test_credentials.py",
+        "unit/onboarding/test_credentials.py",
     ),
     # ---- response baselines
     Mutant(
         "no fault begins before the baseline is stored",
-        "cluster.planning.planner:_gate_on_baselines",
+        "leader.planning.planner:_gate_on_baselines",
         "",
         BASELINES,
         "return commands",
@@ -1753,7 +1749,7 @@ MUTANTS = (
     ),
     Mutant(
         "no fault begins before a load has good responses",
-        "experiments.evaluation.baseline.responses:_load_status",
+        "verdicts.evaluation.baseline.responses:_load_status",
         "",
         BASELINES,
         "return None",

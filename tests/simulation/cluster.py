@@ -10,12 +10,12 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from raftchaos.cluster.consensus.entries import FIRST_ENTRY, OBSERVER_CHANGE, VOTER_CHANGE, MemberChange
-from raftchaos.cluster.consensus.storage import bootstrap
-from raftchaos.cluster.consensus.transport.tcp import TcpNetwork
+from raftchaos.cluster.state.registry import Node
 from raftchaos.common import limits
 from raftchaos.common.errors import RevertFailed
-from raftchaos.experiments.state.nodes import Node
+from raftchaos.raft.entries import FIRST_ENTRY, OBSERVER_CHANGE, VOTER_CHANGE, MemberChange
+from raftchaos.raft.storage import bootstrap
+from raftchaos.raft.transport.tcp import TcpNetwork
 from tests.simulation import seams
 from tests.simulation.checks.every_check import Checks
 from tests.simulation.disk import SimulatedDisk

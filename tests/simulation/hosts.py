@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state_machine.commands import Command
-from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.experiments.state.nodes import NodeStatus
 from tests.simulation.cluster import Cluster
 from tests.simulation.machine import Machine
 from tests.simulation.peer import PeerProcess

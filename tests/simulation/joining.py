@@ -1,4 +1,4 @@
-"""Simulated join requests. The product's `raftchaos.peer.lifecycle.join` handles the responses."""
+"""Simulated join requests. The product's `raftchaos.node.joining.join` handles the responses."""
 
 from __future__ import annotations
 
@@ -6,11 +6,12 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from raftchaos.cluster.messages.autopilot import RejoinBody, RejoinOutcome
-from raftchaos.cluster.messages.cluster import JoinBody
+from raftchaos.client.messages.autopilot import RejoinBody
+from raftchaos.client.messages.cluster import JoinBody
+from raftchaos.cluster.state.autopilot import RejoinOutcome
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError, Unreachable
-from raftchaos.peer.agent.data_directory import StoredIdentity
+from raftchaos.node.data_directory import StoredIdentity
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine
@@ -21,7 +22,7 @@ CONNECT_TIMEOUT_SECONDS = 1.0
 
 
 class Settings(NamedTuple):
-    """The subset of a peer's settings that `raftchaos.peer.lifecycle.join` reads."""
+    """The subset of a peer's settings that `raftchaos.node.joining.join` reads."""
 
     machine: Machine
     name: str

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from raftchaos._version import VERSION
 from raftchaos.common.errors import HostEnvironmentError
-from raftchaos.peer.agent.agent import MAX_REVERT_RETRY_DELAY
-from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
+from raftchaos.node.agent.agent import MAX_REVERT_RETRY_DELAY
+from raftchaos.node.data_directory import DataDirectory, StoredIdentity
 from tests.simulation.effects import Effect
 from tests.simulation.peer import PeerProcess
 from tests.simulation.proxy_process import ProxyProcess

@@ -14,39 +14,39 @@ from typing import TYPE_CHECKING, Any
 
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
+from raftchaos.api.survey import Survey
+from raftchaos.cluster.admission.capability import PROXY_FAULT_TYPES
 from raftchaos.cluster.autopilot.members import ZONE_LABEL, Departure
-from raftchaos.cluster.consensus.replica import ReplicaConfig
-from raftchaos.cluster.log_clock import LogClock
-from raftchaos.cluster.planning.capability import PROXY_FAULT_TYPES
-from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state_machine import version_gate
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import Conflict, RaftchaosError, Refused
-from raftchaos.experiments.state.nodes import Node
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.peer.agent.agent import Agent
-from raftchaos.peer.agent.autopilot import Autopilot
-from raftchaos.peer.agent.context import PeerContext
-from raftchaos.peer.agent.data_directory import DataDirectory, StoredIdentity
-from raftchaos.peer.agent.halts import LocalHalts
-from raftchaos.peer.agent.leader import Leader
-from raftchaos.peer.agent.lease_renewer import LeaseRenewer
-from raftchaos.peer.agent.member_polls import MemberPolls
-from raftchaos.peer.agent.membership import MembershipManager
-from raftchaos.peer.agent.registration import Registration
-from raftchaos.peer.agent.revert_check import RevertChecker
-from raftchaos.peer.agent.sample_reporter import SampleReporter
-from raftchaos.peer.agent.scheduler import Scheduler
-from raftchaos.peer.api.backend import PeerBackend
-from raftchaos.peer.api.survey import Survey
-from raftchaos.peer.lifecycle.join import wait_for_membership
-from raftchaos.peer.lifecycle.peer_replica import PeerReplica
-from raftchaos.peer.lifecycle.rejoin import Rejoiner
+from raftchaos.leader.loop import Leader
+from raftchaos.leader.members.autopilot import Autopilot
+from raftchaos.leader.members.member_polls import MemberPolls
+from raftchaos.leader.members.membership import MembershipManager
+from raftchaos.leader.scheduler import Scheduler
+from raftchaos.node.agent.agent import Agent
+from raftchaos.node.agent.halts import LocalHalts
+from raftchaos.node.agent.lease_renewer import LeaseRenewer
+from raftchaos.node.agent.registration import Registration
+from raftchaos.node.agent.revert_check import RevertChecker
+from raftchaos.node.agent.sample_reporter import SampleReporter
+from raftchaos.node.context import PeerContext
+from raftchaos.node.data_directory import DataDirectory, StoredIdentity
+from raftchaos.node.joining.join import wait_for_membership
+from raftchaos.node.joining.peer_replica import PeerReplica
+from raftchaos.node.joining.rejoin import Rejoiner
+from raftchaos.node.log_clock import LogClock
+from raftchaos.peer.backend import PeerBackend
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
+from raftchaos.raft.replica import ReplicaConfig
+from raftchaos.raft.replicated_log import CommittedEntry
 from tests.simulation.effects import BURN, STRIKE, BurnFault, RedirectFault, StrikeFault
 from tests.simulation.joining import Settings, ask_to_join, ask_to_rejoin
 from tests.simulation.process_loop import ProcessLoop

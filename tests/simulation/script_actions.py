@@ -9,8 +9,8 @@ from typing import Any, cast
 from raftchaos.cluster.state_machine.commands import CancelTask, DrainNode, PauseTask, ResumeTask
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.node_selection import TargetRule
-from raftchaos.experiments.state.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
-from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.experiments.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
+from raftchaos.experiments.statuses import CoordinationMode
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from tests.simulation.cluster import Cluster
 from tests.simulation.effects import BURN, REDIRECTED_BURN, STRIKE

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.cluster.state_machine.task_summary import decode_summary
-from raftchaos.experiments.reasons.sentences import describe_explanation
-from raftchaos.experiments.results.obstacle_text import run_reason_text
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.verdicts.wording.obstacle_text import run_reason_text
+from raftchaos.verdicts.wording.sentences import describe_explanation
 from tests.simulation.cluster import Cluster
 
 

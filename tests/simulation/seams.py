@@ -13,14 +13,14 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from raftchaos.cluster.consensus import pysyncobj_adapter
-from raftchaos.cluster.consensus.storage import hard_state
-from raftchaos.cluster.consensus.transport import handshake
 from raftchaos.common.system.threads import ComputeThread
 from raftchaos.faults.journal import plan
 from raftchaos.faults.reaper import main as reaper_main
-from raftchaos.peer.agent.term_planner import TermPlanner
-from raftchaos.peer.lifecycle import join, residence
+from raftchaos.leader.term_planner import TermPlanner
+from raftchaos.node.joining import join, residence
+from raftchaos.raft import pysyncobj_adapter
+from raftchaos.raft.storage import hard_state
+from raftchaos.raft.transport import handshake
 from tests.simulation.joining import request_join_once
 from tests.simulation.process_loop import ProcessLoop
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raftchaos.cluster.consensus.config import Timeouts
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state_machine.commands import CancelTask, DrainNode, DropSchedule, ResumeTask
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.errors import RaftchaosError
-from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.experiments.state.schedules import Schedule
-from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.schedules import Schedule
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.raft.config import Timeouts
 from tests.simulation.cluster import Cluster
 from tests.simulation.machine import Machine
 from tests.simulation.nemesis import Nemesis

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 import pytest
 
 from raftchaos.cluster.autopilot.members import Departure
+from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state_machine.commands import ConfigureAutopilot, DismissFault
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
-from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.peer.agent.member_polls import POLL_TIMEOUT_SECONDS
+from raftchaos.leader.members.member_polls import POLL_TIMEOUT_SECONDS
 from tests.simulation.cluster import Cluster
 from tests.simulation.hosts import Hosts
 from tests.simulation.machine import Machine

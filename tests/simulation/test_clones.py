@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftchaos.cluster.no_quorum import no_quorum_hint
 from raftchaos.cluster.state_machine.commands import ConfigureAutopilot, encode
+from raftchaos.raft.no_quorum import no_quorum_hint
 from tests.simulation.cluster import Cluster
 from tests.simulation.hosts import Hosts
 from tests.simulation.machine import Machine

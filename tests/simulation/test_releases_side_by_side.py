@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.cluster.state_machine import commands as c
-from raftchaos.cluster.state_machine.task_summary import decode_summary
 from raftchaos.common.errors import RaftchaosError, Refused
 from tests.simulation.cluster import Cluster
 from tests.simulation.peer import PeerProcess

@@ -13,7 +13,7 @@ from multiprocessing.pool import Pool
 
 import pytest
 
-from raftchaos.cluster.state_machine.autopilot import ChangeReason
+from raftchaos.cluster.state.autopilot import ChangeReason
 from tests.simulation.seed_run import Report
 from tests.simulation.seeds import run_seed, run_turnover_seed
 

@@ -21,9 +21,9 @@ from raftchaos.cluster.state_machine.commands import (
 )
 from raftchaos.common.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
 from raftchaos.common.node_selection import TargetRule
-from raftchaos.experiments.state.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
-from raftchaos.experiments.state.schedules import Schedule, ScheduleTiming
-from raftchaos.experiments.state.statuses import ConcurrencyPolicy, CoordinationMode, TaskStatus
+from raftchaos.experiments.resolved import ResolvedOrchestration, ResolvedRollout, SafetyLimits
+from raftchaos.experiments.schedules import Schedule, ScheduleTiming
+from raftchaos.experiments.statuses import ConcurrencyPolicy, CoordinationMode, TaskStatus
 from raftchaos.faults.spec.resolved import Condition, ResolvedFault, ResolvedStep
 from tests.simulation.checks.history_check import Session
 from tests.simulation.cluster import Cluster

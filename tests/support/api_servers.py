@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from raftchaos.api.auth import ListenerPolicy
+from raftchaos.api.server import ApiServer
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.api.auth import ListenerPolicy
-from raftchaos.peer.api.server import ApiServer
 from tests.support.api.plain_http import insecure_client
 from tests.support.fakes.fake_peer import FakePeer, ServedPeers, SharedLog
 

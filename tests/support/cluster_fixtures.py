@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftchaos.experiments import validator_pool
+from raftchaos.experiments.validation import validator_pool
 from raftchaos.faults.journal import plan
 from tests.support.waiting import BLOCKING_TIMEOUT_SECONDS
 

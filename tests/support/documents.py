@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import load_documents, resolve
 
 MINIMAL_DOCUMENT = """\

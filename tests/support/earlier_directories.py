@@ -6,8 +6,8 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from raftchaos.cluster.consensus.entries import VOTER_CHANGE, MemberChange
-from raftchaos.cluster.consensus.storage import bootstrap
+from raftchaos.raft.entries import VOTER_CHANGE, MemberChange
+from raftchaos.raft.storage import bootstrap
 from tests.support.paths import REPOSITORY_ROOT
 
 DATA: Final = REPOSITORY_ROOT / "tests" / "data"

@@ -28,15 +28,23 @@ MODULES = {
     Half.SCAN: ("scan",),
     Half.CLUSTER: (
         "analytics",
+        "api",
+        "client",
         "cluster",
         "coordinator",
+        "dependency_table",
         "experiments",
         "faults",
+        "leader",
         "monitoring",
+        "node",
+        "onboarding",
         "operator",
         "peer",
         "pytest_plugin",
+        "raft",
         "testing",
+        "verdicts",
     ),
 }
 """The packages and modules of `raftchaos` in each half. Their unit tests are named after them."""

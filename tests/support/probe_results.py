@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from raftchaos.probes.results.probe_failures import ProbeFailure, ResolverFailed, UnexpectedStatus
+from raftchaos.measurements.probe_failures import ProbeFailure, ResolverFailed, UnexpectedStatus
 
 STATUS_503: Final = UnexpectedStatus(503, ("2xx",))
 RESOLVER_DOWN: Final = ResolverFailed("no name server")

@@ -11,17 +11,17 @@ from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.cluster.state_machine.commands import UpdateProxies
 from raftchaos.common.counters.histogram import LogHistogram
-from raftchaos.experiments.evaluation.samples import HostLoad, SampleAck, SampleBatch
-from raftchaos.peer.agent.proxy_manager import ProxyUsageTracker
-from raftchaos.peer.agent.sample_reporter import SampleReporter
-from raftchaos.probes.results.probe_failures import MetricOutOfRange, ProbeFailure, ResponseTimeout, SlowResponse
+from raftchaos.measurements.call_log import RequestPeriod, merge_periods
+from raftchaos.measurements.probe_failures import MetricOutOfRange, ProbeFailure, ResponseTimeout, SlowResponse
+from raftchaos.measurements.traffic_bucket import LOAD as OF_LOAD
+from raftchaos.measurements.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
+from raftchaos.node.agent.sample_reporter import SampleReporter
+from raftchaos.node.proxies.proxy_manager import ProxyUsageTracker
 from raftchaos.probes.results.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteSummary
 from raftchaos.probes.spec.check_schedule import MAX_JITTER_SHARE, CheckSchedule
 from raftchaos.probes.spec.load_schedule import request_due_seconds
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
-from raftchaos.probes.traffic.call_log import RequestPeriod, merge_periods
-from raftchaos.probes.traffic.traffic_bucket import LOAD as OF_LOAD
-from raftchaos.probes.traffic.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
+from raftchaos.verdicts.evaluation.samples import HostLoad, SampleAck, SampleBatch
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 from tests.verdicts.services import Caller, RequestStream, Response, Service, ServiceState
 from tests.verdicts.situations import LOAD, WRITES

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.schema.reason import BaseReason
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.reasons.sentences import describe_explanation
+from raftchaos.verdicts.wording.sentences import describe_explanation
 from tests.support.reasons import reasons_of_type
 from tests.verdicts.drawing import generate_situation
 from tests.verdicts.oracle import Expectation, expected_verdicts

@@ -11,7 +11,7 @@ import pytest
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.experiments.reasons.assertions import RetryAmplification, WritesVerified
 from raftchaos.experiments.reasons.steady_state import AfterOneShotFault, FaultsSurvived
-from raftchaos.experiments.state.statuses import ReasonCategory
+from raftchaos.experiments.statuses import ReasonCategory
 from tests.support.reasons import assert_reason
 from tests.verdicts.known import HARMLESS, KILL
 from tests.verdicts.oracle import FAILED, INCONCLUSIVE, PASSED

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.reasons.sentences import describe_explanation
+from raftchaos.verdicts.wording.sentences import describe_explanation
 from tests.verdicts.metrics import QueryResult
 from tests.verdicts.services import Response
 from tests.verdicts.situations import LOAD, PROXY, WRITES, Situation

@@ -66,7 +66,7 @@ from raftchaos.analytics.results.views import (
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, RaftchaosError
 from raftchaos.common.system.clock import Clock
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.measurements.traffic_bucket import TrafficBucket
 
 log = logging.getLogger("raftchaos.analytics")
 

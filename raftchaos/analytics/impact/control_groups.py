@@ -14,7 +14,7 @@ import numpy as np
 
 from raftchaos.analytics.impact.samples import RequestSample
 from raftchaos.common.counters.histogram import LogHistogram, bucket_value
-from raftchaos.probes.traffic.traffic_bucket import CONTROL, SAMPLED, TrafficBucket
+from raftchaos.measurements.traffic_bucket import CONTROL, SAMPLED, TrafficBucket
 
 _MAX_SECONDS: Final = 3_600  # An hour of both groups takes 2 MiB.
 

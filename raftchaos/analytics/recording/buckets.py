@@ -20,7 +20,7 @@ from raftchaos.analytics.results.recorded_metrics import MAX_FILE_SYSTEM_METRICS
 from raftchaos.analytics.series import Floats
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import MAX_COUNT, LogHistogram
-from raftchaos.probes.traffic.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket
+from raftchaos.measurements.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket
 
 GAUGES: Final = ("cpu_percent", "memory_percent", "disk_percent", "open_files", "oldest_request_seconds")
 """The metrics that are sampled instead of counted. A bucket reports the mean of their samples."""

@@ -16,7 +16,7 @@ import numpy as np
 from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.series import Floats
 from raftchaos.common import limits
-from raftchaos.probes.traffic.traffic_bucket import OTHER
+from raftchaos.measurements.traffic_bucket import OTHER
 
 _HALF_LIFE_SECONDS: Final = 3600.0
 _RESELECT_INTERVAL_SECONDS: Final = 60.0

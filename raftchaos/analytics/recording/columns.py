@@ -15,7 +15,7 @@ import numpy as np
 
 from raftchaos.analytics.recording.cardinality import NO_NAME, NameTable
 from raftchaos.analytics.recording.histogram import Ints
-from raftchaos.probes.traffic.traffic_bucket import DIMENSIONS, RATE_LIMITED, REQUEST, SHAPED, TrafficBucket
+from raftchaos.measurements.traffic_bucket import DIMENSIONS, RATE_LIMITED, REQUEST, SHAPED, TrafficBucket
 
 EVENTS = 0
 """The column that counts all events."""

@@ -12,7 +12,7 @@ import numpy.typing as npt
 from raftchaos.analytics.series import Floats
 from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
-from raftchaos.probes.traffic.traffic_bucket import DIMENSIONS
+from raftchaos.measurements.traffic_bucket import DIMENSIONS
 
 MAX_TIMESTAMP: Final = 2**35
 """The upper limit for timestamps, in seconds since the epoch. It catches timestamps given in milliseconds."""

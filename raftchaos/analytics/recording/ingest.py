@@ -24,7 +24,7 @@ from raftchaos.analytics.recording.events import Batch
 from raftchaos.analytics.recording.histogram import Ints, bucket_indices
 from raftchaos.analytics.recording.latencies import HISTOGRAM_ROWS
 from raftchaos.common.counters.histogram import BUCKET_COUNT
-from raftchaos.probes.traffic.traffic_bucket import ALL_ENDPOINTS, TrafficBucket
+from raftchaos.measurements.traffic_bucket import ALL_ENDPOINTS, TrafficBucket
 
 _EMPTY_ARRAY: Ints = np.zeros(0, dtype=np.int64)
 # Below this many values, sorting them is faster than counting them with `np.bincount`.

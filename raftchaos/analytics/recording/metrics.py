@@ -34,7 +34,7 @@ from raftchaos.analytics.series import Floats
 from raftchaos.common.errors import NotFound
 from raftchaos.common.events import EventType
 from raftchaos.common.runs import RunStatus
-from raftchaos.probes.traffic.traffic_bucket import ALL_ENDPOINTS, DIMENSIONS, REQUEST
+from raftchaos.measurements.traffic_bucket import ALL_ENDPOINTS, DIMENSIONS, REQUEST
 
 # An event type or a label value may contain any character.
 _METRIC_PATTERN = re.compile(r'(events\..+|[a-z0-9_]+)(?:\{(\w+)="(.*)"\})?', re.ASCII | re.DOTALL)

@@ -37,7 +37,7 @@ from raftchaos.common.errors import DataCorrupt, UsageError
 from raftchaos.common.records import formats
 from raftchaos.common.records.record import from_plain, to_plain
 from raftchaos.common.system.clock import Clock, SystemClock
-from raftchaos.probes.traffic.traffic_bucket import OTHER, REQUEST, TrafficBucket
+from raftchaos.measurements.traffic_bucket import OTHER, REQUEST, TrafficBucket
 
 _MAX_PENDING_EVENTS: Final = 8_192
 """Events that are recorded individually are buffered, and counted in batches of this size."""

@@ -1,6 +1,6 @@
 """The autopilot: the rules by which the leader keeps the wanted number of voters, and removes failed observers.
 
-The name and the idea come from Consul and Nomad. The rules are pure functions. `raftchaos.peer.agent.autopilot` gathers
+The name and the idea come from Consul and Nomad. The rules are pure functions. `leader.members.autopilot` gathers
 their input and makes the changes, and `cluster/DESIGN.md` gives the reasons.
 
 - `members`: what the leader knows about each member.

@@ -7,12 +7,12 @@ from enum import Enum, auto
 from typing import Final
 
 from raftchaos.cluster.autopilot.members import Departure
-from raftchaos.cluster.messages.autopilot import RejoinOutcome
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state.autopilot import RejoinOutcome
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.registry import Node, NodeStatus
+from raftchaos.cluster.state.unconfirmed import UnconfirmedStatus
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
-from raftchaos.experiments.results.unconfirmed import UnconfirmedStatus
-from raftchaos.experiments.state.nodes import Node, NodeStatus
 
 _RETURN_AFTER_OUTAGE_SECONDS: Final = 600.0
 """The time that a new leader gives failed nodes to return, because the whole cluster may have been down."""

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from raftchaos.cluster.replicated_log import ReplicaStatus
+from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.common.records.record import Count, PeerMessage
-from raftchaos.experiments.state.nodes import Node, NodeStatus
+from raftchaos.raft.replicated_log import ReplicaStatus
 
 ZONE_LABEL: Final = "zone"
 MAX_LAG_ENTRIES: Final = 250

@@ -19,8 +19,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from raftchaos.cluster.autopilot.members import Departure, Member
-from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
-from raftchaos.experiments.state.nodes import NodeStatus
+from raftchaos.cluster.state.autopilot import ChangeAction, ChangeReason
+from raftchaos.cluster.state.registry import NodeStatus
 
 
 class VoterChange(NamedTuple):

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.cluster.messages.autopilot import RejoinOutcome
-from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
+from raftchaos.cluster.state.autopilot import ChangeAction, ChangeReason, RejoinOutcome
 
 _ACTIONS: Final = {
     ChangeAction.PROMOTED: "became a voter",

@@ -18,5 +18,5 @@ Each side measures durations on its own boot clock (CLOCK_BOOTTIME), so clocks n
 incarnation.
 
 `node_lease` is the node's side and `leader_leases` is the leader's. Both are state machines without I/O, which
-`raftchaos.peer.agent` drives. Other components read the lease through `interface`.
+`raftchaos.node.agent` drives. Other components read the lease through `interface`.
 """

@@ -26,13 +26,13 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.registry import Node, NodeStatus, fit_degraded_reasons
+from raftchaos.cluster.state.runs import Run
 from raftchaos.cluster.state_machine.commands import Command, NodeActive, NodeDegraded, NodeFailed
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, PeerMessage, Texts
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.experiments.state.nodes import Node, NodeStatus, fit_degraded_reasons
-from raftchaos.experiments.state.runs import Run
 
 MAX_RUN_OVERRUN: Final = 20.0
 """A node gets no more leases once one of its runs exceeds its duration by this time."""

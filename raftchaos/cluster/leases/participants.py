@@ -5,9 +5,9 @@ The set is a function of the replicated state, so the leader and the nodes agree
 
 from __future__ import annotations
 
-from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.experiments.state.probe_assignment import assigned_nodes
-from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.probe_assignment import assigned_nodes
+from raftchaos.experiments.statuses import TaskStatus
 
 
 def participants(state: ClusterState) -> frozenset[str]:

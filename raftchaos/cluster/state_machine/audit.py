@@ -10,14 +10,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from raftchaos.cluster.messages.access import AuditCaller, AuditLine, AuditOutcome
-from raftchaos.cluster.replicated_log import CommittedEntry
+from msgspec import field
+
+from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.commands import Command
-from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.records.record import to_plain
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.common.schema.api_body import ApiObject
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.raft.replicated_log import CommittedEntry
 
 ACCEPTED: Final = "ok"
 """The outcome code of a command that succeeded."""
@@ -35,6 +37,46 @@ _OMITTED_FIELDS: Final[dict[type[Command], frozenset[str]]] = {
 
 These fields are derived from a secret, or are long and of no use to a reader.
 """
+
+
+class AuditCaller(ApiObject, frozen=True):
+    """The user, program or peer that requested a command. A command is an entry of the replicated log."""
+
+    name: str
+    role: str
+    address: str
+    auth_method: str
+    """The authentication method, such as `socket`, `token:ID` or `certificate:ID`."""
+
+
+class AuditOutcome(ApiObject, frozen=True):
+    """The result of a command."""
+
+    code: str
+    """`ok`, or the error code if the command was refused."""
+    error: str
+
+
+class AuditGap(ApiObject, frozen=True):
+    """A range of log indexes that is missing from the audit trail.
+
+    A gap arises when the peer receives a snapshot instead of those log entries, or cannot write to the trail.
+    """
+
+    first: int = field(name="from")
+    last: int = field(name="to")
+
+
+class AuditLine(ApiObject, frozen=True, omit_defaults=True):
+    """A line of an audit trail: either a committed command or a gap."""
+
+    index: int = 0
+    wall_ms: int = 0
+    by: AuditCaller | None = None
+    kind: str = ""
+    fields: dict[str, Any] | None = None
+    outcome: AuditOutcome | None = None
+    gap: AuditGap | None = None
 
 
 AuditSink = Callable[[int, AuditLine], None]

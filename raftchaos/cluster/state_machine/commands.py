@@ -27,28 +27,28 @@ from msgspec import Raw, Struct, field
 
 from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.analytics.spec.objective import Objective
-from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
-from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
-from raftchaos.cluster.state_machine.task_summary import FinishedTask
+from raftchaos.cluster.state.autopilot import ChangeAction, ChangeReason
+from raftchaos.cluster.state.cells import CellHistory
+from raftchaos.cluster.state.damage import TaskDamage
+from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation
+from raftchaos.cluster.state.objectives import ObjectiveAccess
+from raftchaos.cluster.state.redirects import SwitchOutcome
+from raftchaos.cluster.state.runs import Survival
+from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.identity.roles import ASSIGNABLE_ROLES
 from raftchaos.common.records import migrations, record
 from raftchaos.common.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.common.records.record import Count, Finite, Integer, Record
+from raftchaos.experiments.probe_summaries import CountsDuringFaults
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
-from raftchaos.experiments.state.cells import CellHistory
-from raftchaos.experiments.state.damage import TaskDamage
-from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
-from raftchaos.experiments.state.probe_counts import CountsDuringFaults
-from raftchaos.experiments.state.redirects import SwitchOutcome
-from raftchaos.experiments.state.resolved import HookAt, ResolvedOrchestration
-from raftchaos.experiments.state.runs import Survival
-from raftchaos.experiments.state.schedules import EpochMs, Freeze, Schedule
+from raftchaos.experiments.resolved import HookAt, ResolvedOrchestration
+from raftchaos.experiments.schedules import EpochMs, Freeze, Schedule
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import Pod
-from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.measurements.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
 
 VERSION = 18

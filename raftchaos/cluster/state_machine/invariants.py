@@ -13,16 +13,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import product
 
-from raftchaos.cluster.planning.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
-from raftchaos.cluster.state_machine.objectives import MAX_CANDIDATES, is_live
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.admission.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.objectives import MAX_CANDIDATES, is_live
+from raftchaos.cluster.state.progress import Progress, slot_of
+from raftchaos.cluster.state.registry import NodeStatus
+from raftchaos.cluster.state.runs import ANY_NODE, Run
+from raftchaos.cluster.state.tasks import Task
 from raftchaos.common import limits
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.experiments.state.progress import Progress, slot_of
-from raftchaos.experiments.state.runs import ANY_NODE, Run
-from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
-from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.statuses import CoordinationMode, TaskStatus
 
 _STARTED_STATUSES = (RunStatus.GRANTED, RunStatus.ACTIVE)
 

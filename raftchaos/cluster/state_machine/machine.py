@@ -9,8 +9,11 @@ import hashlib
 from collections import deque
 from typing import Any
 
-from raftchaos.cluster.replicated_log import CommittedEntry
-from raftchaos.cluster.state_machine import results, snapshot
+from raftchaos.cluster.state import results
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.dedup import ResultCache
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.apply.dispatch import ApplyOutcome, apply
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext
 from raftchaos.cluster.state_machine.audit import AuditSink, build_audit_line
@@ -21,22 +24,20 @@ from raftchaos.cluster.state_machine.commands import (
     UnknownCommandError,
     decode_with_caller,
 )
-from raftchaos.cluster.state_machine.dedup import ResultCache
 from raftchaos.cluster.state_machine.events import EventLog
-from raftchaos.cluster.state_machine.results import CommandResult
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError, UsageError
 from raftchaos.common.hints import HINT_KEYS
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.text import shorten_message
+from raftchaos.raft.replicated_log import CommittedEntry
 
 MAX_INTERNAL_ERRORS = 100
 """The number of messages about internal errors that are kept."""
 
 
 class ReplicatedState:
-    """The implementation of `raftchaos.cluster.replicated_log.StateMachine`.
+    """The implementation of `raftchaos.raft.replicated_log.StateMachine`.
 
     All methods are called from one thread. `state` is immutable, so any thread may keep a reference to it.
     """

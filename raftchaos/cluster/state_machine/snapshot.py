@@ -15,14 +15,19 @@ from typing import Annotated, Any, Final, NamedTuple
 from msgspec import Meta, Struct, field
 
 from raftchaos.analytics.resources.catalog import Catalog
-from raftchaos.cluster.state_machine import task_summary
-from raftchaos.cluster.state_machine.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
-from raftchaos.cluster.state_machine.autopilot import AutopilotState
-from raftchaos.cluster.state_machine.dedup import CachedResult, ResultCache
+from raftchaos.cluster.state import task_summary
+from raftchaos.cluster.state.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
+from raftchaos.cluster.state.autopilot import AutopilotState
+from raftchaos.cluster.state.cells import StoredCell
+from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
+from raftchaos.cluster.state.damage import StoredDamage
+from raftchaos.cluster.state.dedup import CachedResult, ResultCache
+from raftchaos.cluster.state.notices import Notice
+from raftchaos.cluster.state.objectives import StoredObjective
+from raftchaos.cluster.state.registry import Node
+from raftchaos.cluster.state.runs import Run, UnrevertedRun
+from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine.invariants import check_integrity
-from raftchaos.cluster.state_machine.notices import Notice
-from raftchaos.cluster.state_machine.objectives import StoredObjective
-from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common import limits
 from raftchaos.common.errors import UnsupportedFormat
 from raftchaos.common.records import migrations
@@ -30,12 +35,7 @@ from raftchaos.common.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.common.records.record import Count, Record
 from raftchaos.common.records.record import pack as pack_record
 from raftchaos.common.records.record import unpack as unpack_record
-from raftchaos.experiments.state.cells import StoredCell
-from raftchaos.experiments.state.damage import StoredDamage
-from raftchaos.experiments.state.nodes import Node
-from raftchaos.experiments.state.runs import Run, UnrevertedRun
-from raftchaos.experiments.state.schedules import Freeze, Schedule
-from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.schedules import Freeze, Schedule
 
 MAGIC: Final = "raftchaos-state"
 VERSION: Final = 18

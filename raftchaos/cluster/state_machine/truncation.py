@@ -17,13 +17,13 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from raftchaos.cluster.state.evaluation import Evaluation
+from raftchaos.cluster.state.redirects import SwitchOutcome
 from raftchaos.common import limits
 from raftchaos.common.records.record import pack
 from raftchaos.common.schema.reason import Abridged
 from raftchaos.common.text import clip, shorten_message
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
-from raftchaos.experiments.state.evaluation import Evaluation
-from raftchaos.experiments.state.redirects import SwitchOutcome
 
 _MIN_STRING_BYTES: Final = limits.MAX_NAME_LENGTH
 """Strings are never truncated below this size, so that the names of probes, steps and nodes stay intact."""

@@ -6,10 +6,10 @@ state, the faults are *unconfirmed*. Every command, report, page and metric take
 
 from __future__ import annotations
 
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.runs import UnrevertedRun
+from raftchaos.cluster.state.unconfirmed import UnconfirmedFault, UnconfirmedStatus
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.results.unconfirmed import UnconfirmedFault, UnconfirmedStatus
-from raftchaos.experiments.state.runs import UnrevertedRun
 
 
 def unconfirmed_faults(

@@ -12,10 +12,10 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state_machine import commands
 from raftchaos.common.errors import Refused
 from raftchaos.common.text import join_names
-from raftchaos.experiments.state.nodes import Node
 
 _VERSION_PATTERN = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})")
 

@@ -14,5 +14,5 @@ Modules:
 - `fair_queue` shares CPU time, and the capacity for expensive requests, among callers.
 - `problems` turns exceptions into problem+json responses (RFC 9457).
 
-The routes and their authorization are in `raftchaos.peer.api`.
+The routes and their authorization are in `raftchaos.api`.
 """

@@ -2,7 +2,7 @@
 
 Kubernetes vouches for both sides. The pod presents a token that the kubelet projects into it and keeps renewing. It
 trusts the certificate authorities (CAs) that the peers have published in a ConfigMap, which only the voters may write.
-`raftchaos.peer.kubernetes.account_review` is the side that checks the token.
+`raftchaos.node.kubernetes.account_review` is the side that checks the token.
 """
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ def read_record[T](path: Path, file_format: Format, value_type: type[T]) -> T | 
 
 
 def needs_conversion(data_dir: Path) -> bool:
-    """Return whether a release before 0.4.0 wrote a data directory; see `raftchaos.peer.lifecycle.conversion`."""
+    """Return whether a release before 0.4.0 wrote a data directory; see `raftchaos.peer.recovery.earlier_release`."""
     try:
         return read_regular_file(data_dir / IDENTITY_FILE, MAX_HEADER_BYTES).startswith(_HEADERS_BEFORE_0_4_0)
     except OSError:

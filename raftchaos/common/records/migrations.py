@@ -9,7 +9,7 @@ Migrations apply to backups, to the files of `raftchaos.common.records.files`, a
 journal and the files in `raft` have layouts of their own, so their readers have to accept earlier versions themselves.
 
 The commands of releases before 0.4.0 have no migration, because they had other effects than today's.
-`raftchaos.cluster.conversion` turns such a log into a snapshot, once.
+`raftchaos.peer.conversion` turns such a log into a snapshot, once.
 """
 
 from __future__ import annotations

@@ -169,7 +169,7 @@ class FaultType(Struct, frozen=True, kw_only=True):
     revert_seconds: float
     """The longest time that reverting the fault takes.
 
-    It must not exceed `limits.REVERT_BUDGET` minus `raftchaos.peer.agent.agent.REVERT_SLACK`.
+    It must not exceed `limits.REVERT_BUDGET` minus `raftchaos.node.agent.agent.REVERT_SLACK`.
     """
     activity_phrase: str = "under the fault"
     """A phrase that describes the time during which the fault was active, for use in messages.

@@ -42,6 +42,11 @@ _LABEL = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._/-]*[A-Za-z0-9])?")
 _PROGRAM = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 
 
+def sanitize_name(text: str) -> str:
+    """Turn arbitrary text into a valid peer name, or into an empty string if it has no ASCII letters or digits."""
+    return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[: limits.MAX_NAME_LENGTH].strip("-")
+
+
 def is_name(text: str) -> bool:
     """Return whether a string is a valid name for a node, experiment or scenario. Such names are DNS labels."""
     return len(text) <= limits.MAX_NAME_LENGTH and _NAME.fullmatch(text) is not None

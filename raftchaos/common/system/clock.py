@@ -2,7 +2,7 @@
 
 Components receive a `Clock` as an argument, so that a simulation can replace it. Durations and timeouts use
 CLOCK_BOOTTIME, which never jumps and keeps counting while the machine is suspended. The schedules and deadlines of
-experiments instead use the time that the Raft leader writes into the log; see `raftchaos.cluster.log_clock`.
+experiments instead use the time that the Raft leader writes into the log; see `raftchaos.node.log_clock`.
 """
 
 from __future__ import annotations

@@ -14,10 +14,10 @@ of reasons is in `raftchaos.common.schema.reason`.
 | `execution` | how the steps were executed, and who or what ended the task |
 | `redirect` | what the start and the end of a redirect did to the service |
 | `explanation` | the union of all reasons, and the explanation of a task |
-| `sentences`, `service_sentences` | the English text for each reason; no other module formats reasons |
 
-To add a reason, define its class, add it to the union at the end of its module, and add a `case` to `sentences`. mypy
-reports a missing case, and `tests/unit/experiments/test_reason_sentences.py` reports a missing example.
+To add a reason, define its class, add it to the union at the end of its module, and add a `case` to
+`raftchaos.verdicts.wording.sentences`. mypy reports a missing case, and `tests/unit/verdicts/test_reason_sentences.py`
+a missing example.
 
 Reasons are stored in the replicated log as tagged arrays, so the class name and the order of the fields are part
 of the stored format. The names of classes and fields are also part of the API. An older release cannot decode a new

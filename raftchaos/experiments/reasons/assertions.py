@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from raftchaos.common.schema.reason import BaseReason
 from raftchaos.experiments.reasons.observations import Observation, TooFewBaselineRequests
-from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.measurements.probe_failures import ProbeFailure
 
 # ---- minSuccessRate
 

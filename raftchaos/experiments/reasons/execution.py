@@ -11,7 +11,7 @@ from typing import Literal
 
 from raftchaos.common.schema.reason import BaseReason, NameSample
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
-from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.measurements.probe_failures import ProbeFailure
 from raftchaos.proxy.results.coverage import Miss
 
 Resource = Literal["cpuTime", "diskSpace", "files", "memory", "other"]

@@ -9,7 +9,7 @@ from raftchaos.experiments.reasons.assertions import AssertionReason
 from raftchaos.experiments.reasons.execution import ExecutionReason
 from raftchaos.experiments.reasons.redirect import RedirectReason
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
-from raftchaos.experiments.state.statuses import ReasonCategory
+from raftchaos.experiments.statuses import ReasonCategory
 
 AnyReason = SteadyStateReason | AssertionReason | ExecutionReason | RedirectReason
 """Any reason that an explanation can contain."""

@@ -11,7 +11,7 @@ from typing import Literal
 
 from raftchaos.common.schema.reason import BaseReason
 from raftchaos.experiments.reasons.service import ServiceFinding
-from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.measurements.probe_failures import ProbeFailure
 
 # ---- Error counts
 

@@ -1,6 +1,6 @@
 """The findings of a `service` probe: what happened to the observed service, and why.
 
-`raftchaos.experiments.evaluation.service.judge` derives the finding, and `service_sentences` words it.
+`raftchaos.verdicts.evaluation.service.judge` derives the finding, and `service_sentences` words it.
 """
 
 from __future__ import annotations

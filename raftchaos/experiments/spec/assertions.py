@@ -13,7 +13,7 @@ from msgspec import Meta
 from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.values import Duration, ProxyName, StepName
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.experiments.state.resolved import AssertionKind, ResolvedAssertion
+from raftchaos.experiments.resolved import AssertionKind, ResolvedAssertion
 
 SUBJECT_FIELDS: Final = {
     AssertionKind.MIN_SUCCESS_RATE: "probe",

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from raftchaos.common.schema.errors import ExpressionError, format_value
 from raftchaos.common.schema.violations import WrongType
-from raftchaos.experiments.state.evaluation import StoredProbeSummary
+from raftchaos.experiments.probe_summaries import StoredProbeSummary
 
 
 class EarlierStep(NamedTuple):

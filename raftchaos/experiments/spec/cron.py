@@ -17,7 +17,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from raftchaos.experiments.state.schedules import ScheduleTiming
+from raftchaos.experiments.schedules import ScheduleTiming
 
 _CRON_MACROS: Final = {
     "@hourly": "0 * * * *",

@@ -10,8 +10,8 @@ from typing import Annotated
 from msgspec import field
 
 from raftchaos.common.schema.values import StepName
+from raftchaos.experiments.resolved import AssertionKind, ResolvedAssertion
 from raftchaos.experiments.spec.steady_state import SourceNodes, resolve_source_nodes
-from raftchaos.experiments.state.resolved import AssertionKind, ResolvedAssertion
 from raftchaos.probes.spec.application import RequestReference
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedLoad

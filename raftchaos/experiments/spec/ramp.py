@@ -8,16 +8,12 @@ strength at which the service loses its *steady state*, the set of conditions th
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Final
 
 from msgspec import Meta, field
 
 from raftchaos.common.schema.base import SpecModel
-from raftchaos.common.schema.validator import ignore_problem, parse_model
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.experiments.validation.faults import ScenarioTable, ValidationContext, resolve_step_faults
-from raftchaos.faults.spec.resolved import ResolvedFault
 
 _STAGE_RATIO: Final = 1.15  # A search aims for this factor between the strengths of adjacent stages.
 _MAX_STAGES: Final = 24  # A search over this many stages runs at most ten of them.
@@ -77,54 +73,3 @@ class Ramp(StrengthRange):
     def stage_count(self) -> int:
         """The number of strengths, which the document sets in `steps`."""
         return self.steps
-
-
-class StepVariant(NamedTuple):
-    """The faults of a step at one strength.
-
-    `strength` is None if the step has neither a ramp nor a search.
-    """
-
-    faults: tuple[ResolvedFault, ...]
-    strength: float | None
-
-
-def expand_step(
-    context: ValidationContext, step: Mapping[str, Any], scenarios: ScenarioTable
-) -> list[StepVariant] | None:
-    """Return one variant of a step for each of its strengths, or report the first problem and return None.
-
-    `step` is the unvalidated mapping from the document.
-    """
-    progression = _parse_bisect_or_ramp(step)
-    parameters = step.get("parameters", {})
-    # If `parameters` is not a mapping, `resolve_step_faults` reports that problem.
-    if progression is None or not isinstance(parameters, Mapping):
-        faults = resolve_step_faults(context, step, scenarios)
-        return None if faults is None else [StepVariant(faults, None)]
-    if progression.parameter in parameters:
-        actual = f"{progression.parameter}, which is already varied from {progression.from_:g} to {progression.to:g}"
-        context.problems.add(
-            context.origin,
-            (*context.path, "parameters", progression.parameter),
-            actual,
-            FieldConflict("no fixed value for this parameter"),
-        )
-        return None
-    variants: list[StepVariant] = []
-    for strength in progression.values():
-        faults = resolve_step_faults(
-            context, {**step, "parameters": {**parameters, progression.parameter: strength}}, scenarios
-        )
-        if faults is None:
-            return None
-        variants.append(StepVariant(faults, strength))
-    return variants
-
-
-def _parse_bisect_or_ramp(step: Mapping[str, Any]) -> StrengthRange | None:
-    """Return the `bisect` or `ramp` of an unvalidated step, or None if that field is absent or invalid."""
-    for name, model_class in (("bisect", StrengthRange), ("ramp", Ramp)):
-        if step.get(name) is not None:
-            return parse_model(model_class, step[name], ignore_problem)
-    return None

@@ -15,7 +15,7 @@ from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.schema.base import ErrorMessage, SpecModel
 from raftchaos.common.schema.values import Delay, Label, NodeCount
 from raftchaos.common.schema.violations import InvalidValue, Violation
-from raftchaos.experiments.state.resolved import ResolvedRollout
+from raftchaos.experiments.resolved import ResolvedRollout
 
 _DEFAULT_HOLD_SECONDS: Final = 60.0
 

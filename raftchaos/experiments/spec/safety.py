@@ -12,7 +12,7 @@ from msgspec import Meta
 from raftchaos.common import limits
 from raftchaos.common.schema.base import UNIQUE_ITEMS, SpecModel
 from raftchaos.common.schema.values import NodeCount, WholePercent
-from raftchaos.experiments.state.resolved import SafetyLimits
+from raftchaos.experiments.resolved import SafetyLimits
 from raftchaos.probes.catalog import health
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
 

@@ -13,7 +13,7 @@ from msgspec import Meta
 from raftchaos.common import limits
 from raftchaos.common.schema.base import Constraint, SchemaOverride, Shorthand, SpecModel
 from raftchaos.common.schema.violations import FieldConflict, InvalidValue, Violation
-from raftchaos.experiments.state.schedules import ScheduleTiming
+from raftchaos.experiments.schedules import ScheduleTiming
 
 _ARBITRARY_TIME_MS: Final = 1_800_000_000_000
 """The time that validation uses as "now" to compute a schedule's next due time.

@@ -28,7 +28,7 @@ from raftchaos.common.schema.violations import (
     SizeLimitExceeded,
     Violation,
 )
-from raftchaos.experiments.state.secrets import placeholder
+from raftchaos.experiments.secrets import placeholder
 
 MAX_EXPRESSIONS: Final = 100
 """The maximum number of distinct expressions in one document. Each takes about a millisecond to compile."""

@@ -13,8 +13,10 @@ structural error has no model. `loader` is the public entry point, and raises th
 - `application` replaces an experiment's references to an Application document, before anything is validated.
 - `faults` resolves the faults of scenarios and steps, and defines `ValidationContext`.
 - `probes` resolves probes and hooks, and checks assertions.
-- `steps` handles conditions, nested experiments and pod targets.
+- `steps` handles conditions, nested experiments and pod targets, and `step_variants` ramps and searches.
+- `cell` checks the annotations that give an experiment a cell of the dependency table.
 - `secrets` finds the secret values, and refuses those that could not be kept.
 - `default_pods` supplies the default target in a Kubernetes resource.
 - `unsupported_formats` recognizes the documents of other chaos tools.
+- `validator_pool` validates in worker processes with resource limits, and `messages` has the API's bodies for that.
 """

@@ -8,13 +8,13 @@ from typing import Final
 
 from raftchaos.common.schema.errors import format_value
 from raftchaos.common.schema.violations import InvalidValue
-from raftchaos.experiments.results.dependency_matrix import (
+from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH, CellDefinition
+from raftchaos.experiments.dependency_matrix import (
     DEPENDENCY_ANNOTATION,
     FAULT_ANNOTATION,
     SERVICE_ANNOTATION,
     FaultKind,
 )
-from raftchaos.experiments.state.cells import MAX_CELL_TEXT_LENGTH, CellDefinition
 from raftchaos.experiments.validation.faults import ValidationContext
 
 ACCEPTED_ANNOTATION: Final = "raftchaos.io/accepted"

@@ -18,9 +18,9 @@ from typing import Any
 from raftchaos.common.schema.fault_type import LOCATION_PARAMETERS
 from raftchaos.common.schema.violations import FieldConflict
 from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS
-from raftchaos.experiments.spec.ramp import StepVariant, expand_step
 from raftchaos.experiments.spec.targets import POD_TARGET_FIELDS, RESOURCE_ANNOTATION, TargetNodes
 from raftchaos.experiments.validation.faults import ScenarioTable, ValidationContext
+from raftchaos.experiments.validation.step_variants import StepVariant, expand_step
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import PodRule, ResolvedFault
 

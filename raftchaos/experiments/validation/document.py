@@ -41,18 +41,17 @@ from raftchaos.common.schema.violations import (
     UnsupportedFormat,
     WrongType,
 )
-from raftchaos.experiments.spec.documents import API_VERSION, DOCUMENT_KINDS, ChaosOrchestration, DocumentModel
-from raftchaos.experiments.spec.ramp import StepVariant
-from raftchaos.experiments.spec.steps import UnconditionalStep, iter_spec_entries
-from raftchaos.experiments.spec.variables import environment_values, render_document, variable_values
-from raftchaos.experiments.state.resolved import (
+from raftchaos.experiments.resolved import (
     DEFAULT_RECOVERY_TIMEOUT_SECONDS,
     SERVICE_RECOVERY_TIMEOUT_SECONDS,
     OnNoTargets,
     ResolvedOrchestration,
     seed_of_name,
 )
-from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.experiments.spec.documents import API_VERSION, DOCUMENT_KINDS, ChaosOrchestration, DocumentModel
+from raftchaos.experiments.spec.steps import UnconditionalStep, iter_spec_entries
+from raftchaos.experiments.spec.variables import environment_values, render_document, variable_values
+from raftchaos.experiments.statuses import CoordinationMode
 from raftchaos.experiments.validation.cell import REPAIRED_ANNOTATION, resolve_cell
 from raftchaos.experiments.validation.default_pods import (
     default_pod_rule,
@@ -77,6 +76,7 @@ from raftchaos.experiments.validation.probes import (
     resolve_probe,
 )
 from raftchaos.experiments.validation.secrets import find_header_credentials, reject_secret_arguments, with_secrets
+from raftchaos.experiments.validation.step_variants import StepVariant
 from raftchaos.experiments.validation.steps import (
     NestedExperiment,
     NestedExperiments,

@@ -32,12 +32,12 @@ from raftchaos.common.schema.errors import (
 )
 from raftchaos.common.schema.violations import InvalidSyntax, InvalidValue, MissingField, NotAChoice, SizeLimitExceeded
 from raftchaos.common.schema.yaml_loader import RawDocument, read_yaml, validate_with_typed_text
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.schedules import Schedule
 from raftchaos.experiments.spec.documents import ChaosOrchestration
 from raftchaos.experiments.spec.schedule import ScheduleSpec
 from raftchaos.experiments.spec.variables import FROM_ENVIRONMENT_KEY, VariableOverrides, apply_overrides
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
-from raftchaos.experiments.state.schedules import Schedule
-from raftchaos.experiments.state.statuses import ConcurrencyPolicy
+from raftchaos.experiments.statuses import ConcurrencyPolicy
 from raftchaos.experiments.validation.application import (
     expand_references,
     experiment_spec,

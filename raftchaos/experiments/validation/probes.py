@@ -20,16 +20,10 @@ from raftchaos.common.network.address import is_loopback
 from raftchaos.common.schema.errors import format_value
 from raftchaos.common.schema.validator import parse_model
 from raftchaos.common.schema.violations import FieldConflict, UnknownReference
+from raftchaos.experiments.resolved import AssertionKind, HookAt, ResolvedAssertion, ResolvedHook, ResolvedOrchestration
 from raftchaos.experiments.spec.assertions import SUBJECT_FIELDS
 from raftchaos.experiments.spec.hooks import Hook
 from raftchaos.experiments.spec.steady_state import Probe, resolve_source_nodes
-from raftchaos.experiments.state.resolved import (
-    AssertionKind,
-    HookAt,
-    ResolvedAssertion,
-    ResolvedHook,
-    ResolvedOrchestration,
-)
 from raftchaos.experiments.validation.faults import ValidationContext, check_serializable, reject_nulls_and_references
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.catalog import PROBES, probe_type

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from raftchaos.common.concealment import MASK, MIN_SECRET_LENGTH, Concealer
 from raftchaos.common.schema.errors import Path
 from raftchaos.common.schema.violations import InvalidValue
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
-from raftchaos.experiments.state.secrets import placeholder, without_secrets
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.secrets import placeholder, without_secrets
 from raftchaos.experiments.validation.faults import ValidationContext
 from raftchaos.probes.spec.http_requests import PLACEHOLDER
 

@@ -23,15 +23,15 @@ from msgspec.structs import replace
 from raftchaos.common import limits
 from raftchaos.common.schema.errors import ExpressionError, Path
 from raftchaos.common.schema.violations import FieldConflict, SizeLimitExceeded, UnknownReference
+from raftchaos.experiments.probe_summaries import StoredProbeSummary
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.spec.conditions import EarlierStep, evaluate_condition
 from raftchaos.experiments.spec.documents import OrchestrationSpec
-from raftchaos.experiments.spec.ramp import StepVariant
 from raftchaos.experiments.spec.steps import Step, UnconditionalStep, iter_spec_entries
 from raftchaos.experiments.spec.targets import POD_TARGET_FIELDS, TargetNodes
 from raftchaos.experiments.spec.variables import MAX_EXPRESSION_CHARS_SHOWN
-from raftchaos.experiments.state.evaluation import StoredProbeSummary
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.faults import ValidationContext
+from raftchaos.experiments.validation.step_variants import StepVariant
 from raftchaos.faults.spec.resolved import Condition, PodRule, ResolvedStep
 from raftchaos.probes.catalog import probe_type
 from raftchaos.probes.spec.resolved import LAGGING_PROBE_TYPES, ProbePhase

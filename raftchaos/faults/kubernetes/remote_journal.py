@@ -19,7 +19,7 @@ from raftchaos.common.errors import ApiServerFailed, RevertFailed
 from raftchaos.common.network.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, SERVICE_ACCOUNT, Json, Kubernetes
 
 _REQUEST_TIMEOUT_SECONDS: Final = 1.3
-"""The timeout of each request. The three of a usual revert must fit into `peer.agent.agent.REVERT_HANG_TIMEOUT`."""
+"""The timeout of each request. The three of a usual revert must fit into `node.agent.agent.REVERT_HANG_TIMEOUT`."""
 _MAX_PATCHES: Final = 2
 """The patches of one revert: one for all fields, and one for the rest if somebody else has changed some of them."""
 _UID_POINTER: Final = "/metadata/uid"

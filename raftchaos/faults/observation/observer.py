@@ -21,7 +21,7 @@ from raftchaos.faults.observation.connections import ConnectionTracker, KnownPor
 from raftchaos.faults.observation.instances import Instance, InstanceFinder, Observation
 from raftchaos.faults.observation.processes import ExitStatuses, ProcessTracker
 from raftchaos.faults.runtime import capabilities
-from raftchaos.probes.results.probe_failures import ServiceNotObservable
+from raftchaos.measurements.probe_failures import ServiceNotObservable
 from raftchaos.probes.results.service_activity import MAX_LINKS, LinkActivity, LinkRole, ServiceActivity
 from raftchaos.probes.service.ipc import ReportRequest, TrafficReport
 

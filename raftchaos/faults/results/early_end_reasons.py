@@ -1,6 +1,6 @@
 """The reasons for which a node ends a run early, and on which the cluster acts.
 
-Like `raftchaos.experiments.state.run_reasons`, they are stored identifiers, and must not change.
+Like `raftchaos.cluster.state.run_reasons`, they are stored identifiers, and must not change.
 """
 
 from __future__ import annotations

@@ -23,9 +23,9 @@ from typing import Any, Final
 import yaml
 from msgspec import Struct
 
-from raftchaos.cluster.client import Client
-from raftchaos.cluster.messages.access import TokenView
-from raftchaos.cluster.messages.cluster import NodeView
+from raftchaos.client.api_client import Client
+from raftchaos.client.messages.access import TokenView
+from raftchaos.client.messages.cluster import NodeView
 from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError, NoQuorum
 from raftchaos.common.identity.certificates import ANY_PEER_NAME

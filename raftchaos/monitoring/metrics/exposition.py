@@ -11,7 +11,7 @@ from functools import partial
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.registry import Collector
 
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.common.system.clock import Clock
 from raftchaos.monitoring.metrics.analytics_series import analytics_families
 from raftchaos.monitoring.metrics.counts import PeerCounters

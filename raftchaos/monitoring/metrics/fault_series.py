@@ -14,6 +14,8 @@ from collections.abc import Iterable, Iterator
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.faults.results.observed_faults import ObservedFault
+from raftchaos.measurements.operations import OTHER_OPERATIONS, Operation
+from raftchaos.measurements.traffic_totals import PROTOCOLS, TrafficTotals
 from raftchaos.monitoring.metrics.catalog.faults import FAULT_VALUES, MISMATCH_KINDS, UNCONFIRMED_STATUSES
 from raftchaos.monitoring.metrics.catalog.metric import OTHER
 from raftchaos.monitoring.metrics.counts import PeerCounters, increment
@@ -27,8 +29,6 @@ from raftchaos.monitoring.metrics.families import (
     unlabeled,
 )
 from raftchaos.monitoring.metrics.source import MetricsSource
-from raftchaos.probes.traffic.operations import OTHER_OPERATIONS, Operation
-from raftchaos.probes.traffic.traffic_totals import PROTOCOLS, TrafficTotals
 
 # The drift check gives each fault a `drift_state`, which is empty if the fault is both wanted and observed. MISSING
 # means wanted but not observed, and LEFT_OVER means observed but not wanted. UNREADABLE means that the check could not

@@ -14,7 +14,7 @@ from raftchaos.analytics.results.collection import CollectionState, CollectionSt
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis
 from raftchaos.analytics.results.recorded_metrics import base_name
 from raftchaos.analytics.results.views import ForecastMethod, Insight, NoInsightReason, Prediction
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.monitoring.metrics.catalog.analytics import SERIES_METRICS, WarningLevel
 from raftchaos.monitoring.metrics.families import Family, Sample, by_label, family
 

@@ -10,13 +10,13 @@ from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore
+from raftchaos.client.messages.cluster import StateDifference
+from raftchaos.client.messages.faults import ActiveFault
 from raftchaos.cluster.leases.interface import Lease
-from raftchaos.cluster.messages.cluster import StateDifference
-from raftchaos.cluster.messages.faults import ActiveFault
-from raftchaos.cluster.replicated_log import ReplicaMetrics, ReplicaStatus
-from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
+from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
+from raftchaos.measurements.traffic_totals import TrafficTotals
 from raftchaos.monitoring.peer_health import DriftReport, PeerHealth
-from raftchaos.probes.traffic.traffic_totals import TrafficTotals
+from raftchaos.raft.replicated_log import ReplicaMetrics, ReplicaStatus
 
 
 @dataclass(frozen=True, slots=True)

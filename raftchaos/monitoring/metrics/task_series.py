@@ -13,15 +13,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
 
-from raftchaos.cluster.planning.blast_radius import nodes_of, runs_in_blast_radius
-from raftchaos.cluster.planning.estimate import ProgressEstimate, current_step, estimate_progress
-from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.cluster.state_machine.task_summary import decode_summary
+from raftchaos.cluster.admission.blast_radius import nodes_of, runs_in_blast_radius
+from raftchaos.cluster.admission.estimate import ProgressEstimate, current_step, estimate_progress
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.runs import Run
+from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.cluster.state.tasks import Task
 from raftchaos.common import limits
-from raftchaos.experiments.state.runs import Run
-from raftchaos.experiments.state.schedules import Schedule
-from raftchaos.experiments.state.statuses import TaskStatus
-from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.schedules import Schedule
+from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.monitoring.metrics.catalog.metric import OTHER
 from raftchaos.monitoring.metrics.catalog.orchestration import MODES, RESULTS, STEP_STATUSES, TASK_STATUSES
 from raftchaos.monitoring.metrics.counts import PeerCounters

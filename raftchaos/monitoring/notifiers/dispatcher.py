@@ -15,15 +15,15 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.cluster.replicated_log import ReplicatedLog
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.dedup import RequestIdGenerator
+from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state_machine.commands import NoticesDelivered, encode
-from raftchaos.cluster.state_machine.dedup import RequestIdGenerator
-from raftchaos.cluster.state_machine.notices import Notice
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.system.clock import Backoff, Clock
 from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
+from raftchaos.raft.replicated_log import ReplicatedLog
 
 NOTICE_RETRY_DELAY: Final = 1.0
 """The first delay before a notice is sent again. It doubles after each failed attempt."""

@@ -15,12 +15,14 @@ from urllib.request import getproxies, proxy_bypass
 from msgspec.structs import replace
 
 from raftchaos._version import VERSION
-from raftchaos.cluster.state_machine.notices import Notice
+from raftchaos.cluster.state.notices import Notice
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.identity.private_files import check_private_file
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.files import absolute_path, read_regular_file
 from raftchaos.common.verdict import Verdict
+from raftchaos.measurements.probe_failure_text import describe_failure
+from raftchaos.measurements.probe_failures import ProbeFailure, UnexpectedStatus
 from raftchaos.monitoring.notifiers.config import SLACK, URL_RULE, NotifierSettings, is_secure_url
 from raftchaos.monitoring.notifiers.payloads import (
     ID_HEADER,
@@ -30,8 +32,6 @@ from raftchaos.monitoring.notifiers.payloads import (
     slack_body,
     webhook_body,
 )
-from raftchaos.probes.results.probe_failure_text import describe_failure
-from raftchaos.probes.results.probe_failures import ProbeFailure, UnexpectedStatus
 from raftchaos.probes.spec.resolved import ResolvedProbe
 
 NOTICE_TIMEOUT: Final = 10.0

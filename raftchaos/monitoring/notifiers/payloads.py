@@ -15,9 +15,9 @@ import json
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from raftchaos.cluster.state_machine.notices import Notice, NoticeKind
+from raftchaos.cluster.state.notices import Notice, NoticeKind
 from raftchaos.common.schema.reason import Abridged, NameSample
-from raftchaos.experiments.reasons.sentences import describe_explanation
+from raftchaos.verdicts.wording.sentences import describe_explanation
 
 ID_HEADER: Final = "Raftchaos-Id"
 SIGNATURE_HEADER: Final = "Raftchaos-Signature"

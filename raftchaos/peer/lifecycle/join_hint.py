@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from raftchaos.api.interface import PeerServices
 from raftchaos.common import limits
 from raftchaos.common.errors import NoQuorum, OutcomeUnknown, Refused
 from raftchaos.common.network.address import DEFAULT_API, is_loopback, parse_address
-from raftchaos.peer.api.interface import PeerServices
-from raftchaos.peer.config import PeerSettings, join_command
-from raftchaos.peer.lifecycle.join import advertised_address
+from raftchaos.node.config import PeerSettings, join_command
+from raftchaos.node.joining.join import advertised_address
 
 _RETRY_INTERVAL_SECONDS: Final = 0.2
 

@@ -30,8 +30,8 @@ from raftchaos.common.errors import HostEnvironmentError, Refused, UsageError
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.files import read_bytes
 from raftchaos.common.text import join_names
-from raftchaos.peer.config import PeerSettings
-from raftchaos.peer.lifecycle.handover import RUNNING_SETTINGS_VARIABLE, SOCKET_VARIABLE, RunningSettings
+from raftchaos.node.config import PeerSettings
+from raftchaos.node.joining.handover import RUNNING_SETTINGS_VARIABLE, SOCKET_VARIABLE, RunningSettings
 from raftchaos.peer.lifecycle.stop_signals import StopSignals
 
 _CHECK_OPTION: Final = "--check-reload"

@@ -12,6 +12,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from raftchaos.api.toxiproxy.backend import refuse_tls
+from raftchaos.api.toxiproxy.config_file import read_definitions
+from raftchaos.api.toxiproxy.definitions import listen_address, upstream_address
+from raftchaos.api.toxiproxy.errors import internal_proxy_name
 from raftchaos.common.errors import HostEnvironmentError, Refused
 from raftchaos.common.identity.private_files import check_directory_writers
 from raftchaos.common.network.address import UNIX_PREFIX
@@ -19,24 +23,20 @@ from raftchaos.common.records.files import check_format_versions
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.common.system.files import read_bytes
 from raftchaos.monitoring.notifiers.notifier import read_secret
-from raftchaos.peer.agent.data_directory import read_identity
-from raftchaos.peer.agent.port_check import ListenAddress, Listener, proxy_listeners, reserve_ports
-from raftchaos.peer.agent.proxy_config import (
+from raftchaos.node.config import PeerSettings
+from raftchaos.node.data_directory import read_identity
+from raftchaos.node.joining.handover import RunningSettings
+from raftchaos.node.proxies.port_check import ListenAddress, Listener, proxy_listeners, reserve_ports
+from raftchaos.node.proxies.proxy_config import (
     ProxyConfig,
     parse_configured_proxy,
     validate_proxy,
     validate_proxy_names,
 )
-from raftchaos.peer.agent.proxy_manager import read_stored_proxies
-from raftchaos.peer.config import PeerSettings
-from raftchaos.peer.lifecycle.handover import RunningSettings
+from raftchaos.node.proxies.proxy_manager import read_stored_proxies
+from raftchaos.node.security.identity import PeerIdentity
+from raftchaos.peer.conversion.upgrade_check import check_upgrade
 from raftchaos.peer.lifecycle.reload import identifying_settings
-from raftchaos.peer.lifecycle.upgrade import check_upgrade
-from raftchaos.peer.security.identity import PeerIdentity
-from raftchaos.peer.toxiproxy.backend import refuse_tls
-from raftchaos.peer.toxiproxy.config_file import read_definitions
-from raftchaos.peer.toxiproxy.definitions import listen_address, upstream_address
-from raftchaos.peer.toxiproxy.errors import internal_proxy_name
 from raftchaos.proxy.control.inherited import inherited_proxy_addresses
 
 _RESTART_HINT: Final = "if you mean it, stop and start the peer instead"

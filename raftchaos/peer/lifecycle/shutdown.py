@@ -6,10 +6,10 @@ import asyncio
 
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import Conflict, HostEnvironmentError, RaftchaosError
-from raftchaos.peer.agent.data_directory import DataDirectory
-from raftchaos.peer.lifecycle.join import removed_error
-from raftchaos.peer.lifecycle.peer_replica import PeerReplica
-from raftchaos.peer.lifecycle.residence import mark_duplicate
+from raftchaos.node.data_directory import DataDirectory
+from raftchaos.node.joining.join import removed_error
+from raftchaos.node.joining.peer_replica import PeerReplica
+from raftchaos.node.joining.residence import mark_duplicate
 
 
 class ShutdownMonitor:

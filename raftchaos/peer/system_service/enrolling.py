@@ -6,16 +6,16 @@ import stat
 from collections.abc import Mapping
 from typing import Any, Final
 
-from raftchaos.cluster.messages.cluster import ClusterStatus
+from raftchaos.client.messages.cluster import ClusterStatus
 from raftchaos.common.errors import Conflict, HostEnvironmentError
 from raftchaos.common.identity.local_data_dirs import SERVICE_DATA_DIR
 from raftchaos.common.identity.tokens import JoinToken
 from raftchaos.common.records.files import needs_conversion
 from raftchaos.common.system.files import Permissions, read_text, write_atomically
-from raftchaos.peer.agent.data_directory import read_identity
-from raftchaos.peer.config import peer_settings, read_config
-from raftchaos.peer.lifecycle.conversion import has_to_rejoin
-from raftchaos.peer.lifecycle.start import JOIN_TOKEN_VARIABLE
+from raftchaos.node.config import peer_settings, read_config
+from raftchaos.node.data_directory import read_identity
+from raftchaos.peer.recovery.earlier_release import has_to_rejoin
+from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
 from raftchaos.peer.system_service import unit
 from raftchaos.peer.system_service.leaving import delete_data, revert_faults
 from raftchaos.peer.system_service.settings import complete_settings, config_text

@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from raftchaos.cluster.state.unconfirmed import left_behind
 from raftchaos.common.errors import (
     HostEnvironmentError,
     NoQuorum,
@@ -26,10 +27,9 @@ from raftchaos.common.errors import (
 )
 from raftchaos.common.identity.local_data_dirs import SERVICE_DATA_DIR
 from raftchaos.common.system.files import is_locked
-from raftchaos.experiments.results.unconfirmed import left_behind
 from raftchaos.faults.journal.offline_revert import revert_all
-from raftchaos.peer.agent.data_directory import read_identity
-from raftchaos.peer.config import PeerSettings, load_settings, peer_settings
+from raftchaos.node.config import PeerSettings, load_settings, peer_settings
+from raftchaos.node.data_directory import read_identity
 from raftchaos.peer.system_service import unit
 from raftchaos.proxy.control.inherited import shut_down_inherited
 

@@ -13,7 +13,7 @@ import yaml
 
 from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.common.network.address import DEFAULT_API, format_address, is_loopback, is_wildcard, parse_address
-from raftchaos.peer.config import DEFAULT_RAFT_LISTEN, default_name, parse_config
+from raftchaos.node.config import DEFAULT_RAFT_LISTEN, default_name, parse_config
 from raftchaos.peer.system_service.unit import CONFIG_FILE
 
 _DEFAULT_ROUTE_DESTINATIONS: Final = ("203.0.113.1:1", "[2001:db8::1]:1")

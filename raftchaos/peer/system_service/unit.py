@@ -9,8 +9,9 @@ import time
 from pathlib import Path
 from typing import Final
 
-from raftchaos.cluster.client import Client, Credentials
-from raftchaos.cluster.messages.cluster import ClusterStatus
+from raftchaos.client.api_client import Client
+from raftchaos.client.endpoints import Credentials
+from raftchaos.client.messages.cluster import ClusterStatus
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, Unreachable
 from raftchaos.common.identity.unix_socket import find_socket
 from raftchaos.common.subprocesses import spawn

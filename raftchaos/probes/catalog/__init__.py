@@ -11,7 +11,7 @@ Most probes are *polled*: a node repeats the check and records each result. The 
 evaluates the existing requests that pass through the proxies, and `service`, which watches a running service.
 
 `base` holds the value types and base classes that the probe types share. The ways in which a check can fail are in
-`raftchaos.probes.results.probe_failures`.
+`raftchaos.measurements.probe_failures`.
 
 This package only describes probes. `raftchaos.probes.runtime` runs them.
 """

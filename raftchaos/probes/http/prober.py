@@ -6,6 +6,13 @@ import contextlib
 import json
 
 from raftchaos.common.schema.json_paths import find_all
+from raftchaos.measurements.probe_failures import (
+    PendingOperation,
+    ProbeFailure,
+    ResponseTimeout,
+    ServiceFailure,
+    is_slowness,
+)
 from raftchaos.probes.catalog.http import HttpExpected, HttpParameters
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.response_checks import ResponseChecker, check_latency
@@ -13,13 +20,6 @@ from raftchaos.probes.http.sequence import ExpectationCheck
 from raftchaos.probes.http.service_client import fetch_secrets
 from raftchaos.probes.http.session import HttpSession, Iteration
 from raftchaos.probes.probers.base import ProbeAccess, Prober, call_with_cpu_limit
-from raftchaos.probes.results.probe_failures import (
-    PendingOperation,
-    ProbeFailure,
-    ResponseTimeout,
-    ServiceFailure,
-    is_slowness,
-)
 
 
 class HttpProber(Prober):

@@ -10,8 +10,8 @@ from multidict import CIMultiDict
 
 from raftchaos.common import concealment
 from raftchaos.common.concealment import MASK, MIN_SECRET_LENGTH
+from raftchaos.measurements.probe_failures import ELLIPSIS, BodyPartlySearched, ProbeFailure, RedirectChanged
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.results.probe_failures import ELLIPSIS, BodyPartlySearched, ProbeFailure, RedirectChanged
 
 _QUOTING_FIELDS: Final = ("actual", "body")
 """The names of the fields in which failures quote a response."""

@@ -24,11 +24,7 @@ from typing import Any, Final
 from raftchaos.common import limits
 from raftchaos.common.schema.json_paths import find_all
 from raftchaos.common.schema.safe_regex import Glob
-from raftchaos.probes.catalog.http import HttpExpected
-from raftchaos.probes.http import response_shape
-from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.probers.base import ProbeUnavailableError, call_with_cpu_limit, check_text
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     BodyPartlySearched,
     CompletenessUnknown,
     HeaderMismatch,
@@ -42,6 +38,10 @@ from raftchaos.probes.results.probe_failures import (
     UnexpectedStatus,
     excerpt,
 )
+from raftchaos.probes.catalog.http import HttpExpected
+from raftchaos.probes.http import response_shape
+from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.probers.base import ProbeUnavailableError, call_with_cpu_limit, check_text
 from raftchaos.probes.results.response_shapes import ResponseBaseline, ResponseShape, merge_baselines
 from raftchaos.probes.spec.http_requests import BodyExpected, ResponseExpected
 

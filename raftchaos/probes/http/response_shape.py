@@ -18,9 +18,9 @@ from typing import Final
 import msgspec
 
 from raftchaos.common.network.sse import JSON_LINES_TYPES
+from raftchaos.measurements.probe_failures import ErrorInResponse, IncompleteBody, MediaTypeChanged
 from raftchaos.probes.http.error_signs import ErrorSign, signs_in_json, signs_in_page, signs_in_text
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.results.probe_failures import ErrorInResponse, IncompleteBody, MediaTypeChanged
 from raftchaos.probes.results.response_shapes import (
     MAX_FINGERPRINT_LENGTH,
     MAX_LABEL_LENGTH,

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import quote
 
+from raftchaos.measurements.probe_failures import MAX_EXCERPT_LENGTH, CaptureFailed, RequestFailure
 from raftchaos.probes.http.captures import CapturedValue, as_text, capture_value
 from raftchaos.probes.http.cookies import CookieStore, cookie_values
 from raftchaos.probes.http.redaction import redact_failure, redact_location, redact_response
@@ -21,7 +22,6 @@ from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.response_checks import Expectation, ResponseChecker, check_latency, check_response
 from raftchaos.probes.http.service_client import HttpRequest, ServiceUnreachableError
 from raftchaos.probes.probers.base import ProbeUnavailableError, call_with_cpu_limit
-from raftchaos.probes.results.probe_failures import MAX_EXCERPT_LENGTH, CaptureFailed, RequestFailure
 from raftchaos.probes.spec.http_requests import UNIQUE_NAME, UUID_NAME, RequestPlan, ResponseExpected, SequenceRequest
 
 Sender = Callable[[HttpRequest, SequenceRequest], Awaitable[HttpResponse]]

@@ -23,11 +23,7 @@ from multidict import CIMultiDict
 
 from raftchaos.common.network.http_client import NoResponseError, describe_connect_error, http_session
 from raftchaos.common.system.threads import DedicatedThread
-from raftchaos.probes.catalog.base import WebParameters
-from raftchaos.probes.http.redaction import redact_response
-from raftchaos.probes.http.response import HttpResponse, read_response
-from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     AddressForbidden,
     CertificatesUnreadable,
     ClosedAfterAccept,
@@ -45,6 +41,10 @@ from raftchaos.probes.results.probe_failures import (
     TlsHandshakeFailed,
     TunnelRejected,
 )
+from raftchaos.probes.catalog.base import WebParameters
+from raftchaos.probes.http.redaction import redact_response
+from raftchaos.probes.http.response import HttpResponse, read_response
+from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.runtime.unprivileged_ops import AddressBlockedError, read_ca_certificates, resolve_host
 from raftchaos.probes.spec.http_requests import RequestPlan
 from raftchaos.probes.spec.load_parameters import LoadParameters

@@ -31,6 +31,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.common import limits
+from raftchaos.measurements.probe_failures import (
+    LoginFailed,
+    MeasurementTimeout,
+    ProbeFailure,
+    RequestFailure,
+    ResponseTimeout,
+    SequenceFailed,
+    SlowResponse,
+)
 from raftchaos.probes.http.response import HttpResponse, read_and_drain_response, read_response, retry_after_seconds
 from raftchaos.probes.http.response_checks import check_response
 from raftchaos.probes.http.sequence import ClientState, ResponseCheck, Sender, SequenceRun
@@ -42,15 +51,6 @@ from raftchaos.probes.http.service_client import (
     ServiceClient,
 )
 from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.results.probe_failures import (
-    LoginFailed,
-    MeasurementTimeout,
-    ProbeFailure,
-    RequestFailure,
-    ResponseTimeout,
-    SequenceFailed,
-    SlowResponse,
-)
 from raftchaos.probes.spec.http_requests import RequestPlan, ResponseExpected, SequenceRequest
 
 log = logging.getLogger(__name__)

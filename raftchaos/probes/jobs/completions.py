@@ -20,10 +20,10 @@ import aiohttp
 from raftchaos.common import limits
 from raftchaos.common.network.http_client import describe_request_error, http_session
 from raftchaos.common.system.threads import DedicatedThread
+from raftchaos.measurements.probe_failures import CompletionsUnreadable
 from raftchaos.probes.jobs.commands import Command, RunningCommand
 from raftchaos.probes.jobs.errors import JobLedgerError
 from raftchaos.probes.results.job_ledger import MAX_JOB_ID_LENGTH, job_id_pattern
-from raftchaos.probes.results.probe_failures import CompletionsUnreadable
 
 READ_TIMEOUT_SECONDS: Final = 30.0
 _MAX_LISTING_BYTES: Final = 64 * 1024 * 1024

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from raftchaos.common.errors import ErrorSpec, RaftchaosError
-from raftchaos.probes.results.probe_failure_text import describe_failure
-from raftchaos.probes.results.probe_failures import JobLedgerFailure
+from raftchaos.measurements.probe_failure_text import describe_failure
+from raftchaos.measurements.probe_failures import JobLedgerFailure
 
 
 class JobsNotCounted(RaftchaosError):

@@ -14,9 +14,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
-from raftchaos.probes.jobs.commands import Command, RunningCommand
-from raftchaos.probes.jobs.errors import JobLedgerError
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     JobLedgerFailure,
     JobRefused,
     ProducerExited,
@@ -25,6 +23,8 @@ from raftchaos.probes.results.probe_failures import (
     ProducerUnresponsive,
     excerpt,
 )
+from raftchaos.probes.jobs.commands import Command, RunningCommand
+from raftchaos.probes.jobs.errors import JobLedgerError
 
 DEFAULT_REPLY_TIMEOUT_SECONDS: Final = 60.0
 

@@ -9,11 +9,11 @@ from typing import Final, Self
 
 from raftchaos.common import limits
 from raftchaos.common.system.threads import shielded
+from raftchaos.measurements.probe_failures import JobLedgerFailure, JobRefused, ResponseTimeout, TooManyJobs
 from raftchaos.probes.jobs.completions import CompletionReader
 from raftchaos.probes.jobs.errors import JobLedgerError
 from raftchaos.probes.jobs.producer import Producer
 from raftchaos.probes.results.job_ledger import JobLedger
-from raftchaos.probes.results.probe_failures import JobLedgerFailure, JobRefused, ResponseTimeout, TooManyJobs
 
 _POLL_INTERVAL_SECONDS: Final = 0.25
 """The shortest pause between two reads of the completions."""

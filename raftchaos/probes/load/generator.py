@@ -19,6 +19,14 @@ from aiohappyeyeballs import AddrInfoType
 from raftchaos.common import limits
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.system.threads import shielded
+from raftchaos.measurements.probe_failures import (
+    ProbeFailure,
+    ResponseTimeout,
+    SenderLoggingIn,
+    SenderOverloaded,
+    SenderWithoutLease,
+    TooManyOpenRequests,
+)
 from raftchaos.probes.http.response_checks import ResponseChecker, check_latency
 from raftchaos.probes.http.sequence import ExpectationCheck
 from raftchaos.probes.http.service_client import (
@@ -30,14 +38,6 @@ from raftchaos.probes.http.service_client import (
 )
 from raftchaos.probes.http.session import HttpSession
 from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.results.probe_failures import (
-    ProbeFailure,
-    ResponseTimeout,
-    SenderLoggingIn,
-    SenderOverloaded,
-    SenderWithoutLease,
-    TooManyOpenRequests,
-)
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.load_schedule import request_due_seconds
 

@@ -16,16 +16,16 @@ from typing import Final
 
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.system.clock import SystemClock
+from raftchaos.measurements.call_log import RequestPeriod, merge_periods
+from raftchaos.measurements.failure_counts import FailureCounts, merge_failure_counts
+from raftchaos.measurements.probe_failures import ProbeFailure
+from raftchaos.measurements.traffic_bucket import LOAD, PendingRequests, TrafficBucket, endpoint_of_load
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.load.generator import LoadGenerator, RequestResult
 from raftchaos.probes.probers.base import ProbeAccess
-from raftchaos.probes.results.probe_failures import ProbeFailure
 from raftchaos.probes.results.write_audit import WriteAuditRequest
 from raftchaos.probes.runtime.ipc import LoadAssignment, LoadReport, LoadResult, MainProcessChannel
 from raftchaos.probes.spec.resolved import ResolvedLoad
-from raftchaos.probes.traffic.call_log import RequestPeriod, merge_periods
-from raftchaos.probes.traffic.failure_counts import FailureCounts, merge_failure_counts
-from raftchaos.probes.traffic.traffic_bucket import LOAD, PendingRequests, TrafficBucket, endpoint_of_load
 from raftchaos.probes.write_audit.recorder import WriteAuditRecorder
 
 log = logging.getLogger(__name__)

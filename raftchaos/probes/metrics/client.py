@@ -18,6 +18,17 @@ from urllib.parse import quote, urlencode
 import msgspec
 
 from raftchaos.common import limits
+from raftchaos.measurements.probe_failures import (
+    InvalidMonitoringResponse,
+    MeasurementTimeout,
+    MonitoringBusy,
+    MonitoringFailed,
+    MonitoringResponseTooLarge,
+    MonitoringUnreachable,
+    PendingOperation,
+    QueryRejected,
+    excerpt,
+)
 from raftchaos.probes.catalog.base import WebParameters
 from raftchaos.probes.http.response import HttpResponse, read_response, retry_after_seconds
 from raftchaos.probes.http.service_client import ServiceClient, ServiceUnreachableError
@@ -35,17 +46,6 @@ from raftchaos.probes.metrics.responses import (
     decode_managed_alerts,
 )
 from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.results.probe_failures import (
-    InvalidMonitoringResponse,
-    MeasurementTimeout,
-    MonitoringBusy,
-    MonitoringFailed,
-    MonitoringResponseTooLarge,
-    MonitoringUnreachable,
-    PendingOperation,
-    QueryRejected,
-    excerpt,
-)
 
 _DEFAULT_PAUSE_SECONDS: Final = 5.0
 """The pause after the status 429 without `Retry-After`, with which Mimir and Thanos say that their queue is full."""

@@ -12,10 +12,7 @@ from dataclasses import dataclass, field
 from statistics import median_high
 from typing import Final, NamedTuple, Protocol
 
-from raftchaos.probes.metrics.promql import PromQlError, Selector, find_selectors
-from raftchaos.probes.probers.base import ProbeUnavailableError, call_with_cpu_limit
-from raftchaos.probes.results.metric_timing import MetricReading, QueryTiming, SeriesCounts
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     QueryNotUnderstood,
     QueryTooComplex,
     RangeTooShort,
@@ -23,6 +20,9 @@ from raftchaos.probes.results.probe_failures import (
     ScrapeIntervalUnknown,
     SeriesNotScraped,
 )
+from raftchaos.probes.metrics.promql import PromQlError, Selector, find_selectors
+from raftchaos.probes.probers.base import ProbeUnavailableError, call_with_cpu_limit
+from raftchaos.probes.results.metric_timing import MetricReading, QueryTiming, SeriesCounts
 
 _MAX_SELECTORS: Final = 32
 """The limit on the selectors of a query and its recording rules. Each costs up to two requests in every check."""

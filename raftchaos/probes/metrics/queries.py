@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftchaos.common.records.record import Count, Record
+from raftchaos.measurements.probe_failure_text import describe_failure
+from raftchaos.measurements.probe_failures import LimitUnreachable, ProbeFailure
 from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
-from raftchaos.probes.results.probe_failure_text import describe_failure
-from raftchaos.probes.results.probe_failures import LimitUnreachable, ProbeFailure
 
 MAX_QUERY_READINGS: Final = 200_000
 """The limit on the series of one result times the readings of each."""

@@ -8,6 +8,13 @@ from array import array
 from collections.abc import Sequence
 from typing import Final
 
+from raftchaos.measurements.probe_failures import (
+    MeasurementTimeout,
+    NonNumericSample,
+    QueryNotUnderstood,
+    RecordingRuleUnknown,
+    SeriesNotScraped,
+)
 from raftchaos.probes.metrics.client import Pauses, PrometheusClient, RequestLimits
 from raftchaos.probes.metrics.inspector import QueryInspector
 from raftchaos.probes.metrics.limit_check import find_unreachable_limit
@@ -40,13 +47,6 @@ from raftchaos.probes.metrics.queries import (
 )
 from raftchaos.probes.metrics.responses import Sample
 from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError, call_with_cpu_limit
-from raftchaos.probes.results.probe_failures import (
-    MeasurementTimeout,
-    NonNumericSample,
-    QueryNotUnderstood,
-    RecordingRuleUnknown,
-    SeriesNotScraped,
-)
 
 _LOOKBACK_MS: Final = 300_000
 """By default, Prometheus regards a sample as current for this long."""

@@ -10,14 +10,7 @@ import time
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from raftchaos.probes.catalog.alert import AlertExpected, AlertParameters
-from raftchaos.probes.metrics.inspector import QueryInspector
-from raftchaos.probes.metrics.promql import format_labels
-from raftchaos.probes.metrics.responses import Alert, Answer, Labels, ManagedAlert, Rule, RuleGroup, RuleGroups
-from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.probers.prometheus import MonitoringProber
-from raftchaos.probes.results.metric_timing import MetricReading, QueryTiming
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     AlertExpired,
     AlertFiring,
     AlertFlapping,
@@ -26,6 +19,13 @@ from raftchaos.probes.results.probe_failures import (
     NoMatchingAlertRule,
     ProbeFailure,
 )
+from raftchaos.probes.catalog.alert import AlertExpected, AlertParameters
+from raftchaos.probes.metrics.inspector import QueryInspector
+from raftchaos.probes.metrics.promql import format_labels
+from raftchaos.probes.metrics.responses import Alert, Answer, Labels, ManagedAlert, Rule, RuleGroup, RuleGroups
+from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.probers.prometheus import MonitoringProber
+from raftchaos.probes.results.metric_timing import MetricReading, QueryTiming
 
 _FLAPPING_THRESHOLD: Final = 3  # An alert that becomes pending this many times is reported as flapping.
 _MAX_TRACKED_ALERTS: Final = 1000  # This bounds the memory that the detection of flapping uses.

@@ -16,9 +16,7 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from raftchaos.common.schema.safe_regex import TextTooLongError, search
 from raftchaos.common.system.threads import DedicatedThread
-from raftchaos.probes.catalog.base import TextExpected
-from raftchaos.probes.results.metric_timing import MetricReading
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     EvaluationTimeout,
     PatternNotMatched,
     PatternTooExpensive,
@@ -28,6 +26,8 @@ from raftchaos.probes.results.probe_failures import (
     TextNotFound,
     excerpt,
 )
+from raftchaos.probes.catalog.base import TextExpected
+from raftchaos.probes.results.metric_timing import MetricReading
 
 PROBE_CHECK_CPU_SECONDS: Final = 0.05
 """The CPU time for checking one response. It is limited because a regular expression might never finish."""

@@ -9,11 +9,7 @@ import contextlib
 import time
 
 from raftchaos.common import limits
-from raftchaos.probes.catalog.command import CommandExpected, CommandParameters
-from raftchaos.probes.catalog.file import FileExpected, FileParameters
-from raftchaos.probes.catalog.process import ProcessExpected, ProcessParameters
-from raftchaos.probes.probers.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit, check_text
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     CountOutOfRange,
     FileMissing,
     FileModifiedInFuture,
@@ -26,6 +22,10 @@ from raftchaos.probes.results.probe_failures import (
     UnexpectedFile,
     excerpt,
 )
+from raftchaos.probes.catalog.command import CommandExpected, CommandParameters
+from raftchaos.probes.catalog.file import FileExpected, FileParameters
+from raftchaos.probes.catalog.process import ProcessExpected, ProcessParameters
+from raftchaos.probes.probers.base import ProbeAccess, Prober, ProbeUnavailableError, call_with_cpu_limit, check_text
 from raftchaos.probes.runtime.unprivileged_ops import read_public_file
 
 

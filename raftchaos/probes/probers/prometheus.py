@@ -13,16 +13,7 @@ from typing import Final, Literal
 
 from msgspec.structs import replace
 
-from raftchaos.probes.catalog.base import WebParameters
-from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
-from raftchaos.probes.metrics.client import PrometheusClient, RequestLimits, ServerTime
-from raftchaos.probes.metrics.inspector import QueryInspector
-from raftchaos.probes.metrics.limit_check import find_unreachable_limit
-from raftchaos.probes.metrics.promql import format_labels
-from raftchaos.probes.metrics.responses import Series
-from raftchaos.probes.probers.base import ProbeAccess, Prober, ProbeUnavailableError
-from raftchaos.probes.results.metric_timing import MetricReading
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     EmptyQueryResult,
     LimitUnreachable,
     MetricOutOfRange,
@@ -32,6 +23,15 @@ from raftchaos.probes.results.probe_failures import (
     RangeTooShort,
     ScrapeIntervalUnknown,
 )
+from raftchaos.probes.catalog.base import WebParameters
+from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
+from raftchaos.probes.metrics.client import PrometheusClient, RequestLimits, ServerTime
+from raftchaos.probes.metrics.inspector import QueryInspector
+from raftchaos.probes.metrics.limit_check import find_unreachable_limit
+from raftchaos.probes.metrics.promql import format_labels
+from raftchaos.probes.metrics.responses import Series
+from raftchaos.probes.probers.base import ProbeAccess, Prober, ProbeUnavailableError
+from raftchaos.probes.results.metric_timing import MetricReading
 
 _EMPTY_CAUSES: Final = (RangeTooShort, ScrapeIntervalUnknown)  # These explain an empty result.
 _LIMIT_CHECK_INTERVAL_SECONDS: Final = 5.0

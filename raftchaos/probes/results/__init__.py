@@ -1,6 +1,5 @@
 """The results of probes, loads and audits, as data. Nothing here performs I/O.
 
-- `probe_failures` defines the ways in which a check can fail, and `probe_failure_text` words them.
 - `response_shapes` describes what the good responses to a request have in common.
 - `service_activity` records what an observed service did in one second.
 - `write_audit` and `job_ledger` record what became of writes and of jobs.

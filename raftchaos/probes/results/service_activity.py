@@ -1,7 +1,7 @@
 """The activity of one instance of a service in one second, as the `service` probe sees it from outside.
 
 The records hold counts, sizes and times, but no payload. They state facts and judge nothing:
-`raftchaos.experiments.evaluation.service` judges a sequence of them.
+`raftchaos.verdicts.evaluation.service` judges a sequence of them.
 
 A *link* is all traffic with one counterpart of the service. A *message* is a packet that carries data, unless it is a
 retransmission or a keep-alive probe of TCP.

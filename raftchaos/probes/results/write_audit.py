@@ -16,7 +16,7 @@ from msgspec import Meta
 
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Finite, Record
-from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.measurements.probe_failures import ProbeFailure
 from raftchaos.probes.spec.load_parameters import LoadParameters
 
 _MAX_REPORTED_RANGES: Final = 2

@@ -13,8 +13,8 @@ from __future__ import annotations
 from typing import Any
 
 from raftchaos.common.system.threads import DedicatedThread
+from raftchaos.measurements.probe_failures import HelperFailed
 from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
-from raftchaos.probes.results.probe_failures import HelperFailed
 from raftchaos.probes.runtime.broker import Broker, BrokeredWorker
 from raftchaos.probes.runtime.ipc import AnyAssignment, ProbeAssignment, QueryAssignment
 from raftchaos.probes.runtime.privileged_ops import OperationOwner, PrivilegedOperation

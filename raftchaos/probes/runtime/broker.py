@@ -23,8 +23,8 @@ from msgspec import convert
 
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.common.system.threads import DedicatedThread, shielded
+from raftchaos.measurements.probe_failures import HelperFailed, ProbeFailure
 from raftchaos.probes.probers.base import ProbeUnavailableError
-from raftchaos.probes.results.probe_failures import HelperFailed, ProbeFailure
 from raftchaos.probes.runtime.unprivileged_ops import AddressBlockedError, ConnectingSocket, start_connect
 
 _RECV_BYTES: Final = 65_536

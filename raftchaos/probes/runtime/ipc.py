@@ -20,13 +20,13 @@ from raftchaos.common import limits
 from raftchaos.common.records.frames import encode_frame, frame_receiver
 from raftchaos.common.records.record import Finite, Record
 from raftchaos.common.records.wire import FrameError
+from raftchaos.measurements.call_log import RequestPeriod
+from raftchaos.measurements.probe_failures import MeasurementFailure, ProbeFailure
 from raftchaos.probes.metrics.queries import MetricQuery, QueryOutcome
 from raftchaos.probes.results.metric_timing import MetricReading
-from raftchaos.probes.results.probe_failures import MeasurementFailure, ProbeFailure
 from raftchaos.probes.results.response_shapes import ResponseBaseline
 from raftchaos.probes.results.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
-from raftchaos.probes.traffic.call_log import RequestPeriod
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

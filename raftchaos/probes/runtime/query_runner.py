@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 
+from raftchaos.measurements.probe_failures import ProbeCrashed
 from raftchaos.probes.metrics.client import Pauses
 from raftchaos.probes.metrics.queries import MetricQuery
 from raftchaos.probes.metrics.query_handler import QueryHandler
 from raftchaos.probes.probers.base import ProbeAccess
-from raftchaos.probes.results.probe_failures import ProbeCrashed
 from raftchaos.probes.runtime.ipc import MainProcessChannel, QueryAssignment, QueryReport
 
 log = logging.getLogger(__name__)

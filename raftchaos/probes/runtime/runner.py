@@ -17,6 +17,15 @@ from msgspec import convert
 from msgspec.structs import replace
 
 from raftchaos.common.system.clock import SystemClock
+from raftchaos.measurements.call_log import RequestPeriod
+from raftchaos.measurements.probe_failures import (
+    MeasurementFailure,
+    MeasurementTimeout,
+    ProbeCrashed,
+    ProbeFailure,
+    ResponseTimeout,
+    UnsupportedProbe,
+)
 from raftchaos.probes.catalog import probe_type
 from raftchaos.probes.http.prober import HttpProber
 from raftchaos.probes.probers.alert import AlertProber
@@ -25,20 +34,11 @@ from raftchaos.probes.probers.kubernetes import KubernetesProber
 from raftchaos.probes.probers.local import CommandProber, FileProber, ProcessProber
 from raftchaos.probes.probers.prometheus import PrometheusProber
 from raftchaos.probes.probers.tcp import TcpProber
-from raftchaos.probes.results.probe_failures import (
-    MeasurementFailure,
-    MeasurementTimeout,
-    ProbeCrashed,
-    ProbeFailure,
-    ResponseTimeout,
-    UnsupportedProbe,
-)
 from raftchaos.probes.results.response_shapes import ResponseBaseline
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.ipc import MainProcessChannel, ProbeAssignment, ProbeReport, ProbeResult
 from raftchaos.probes.spec.check_schedule import MAX_JITTER_SHARE, CheckSchedule
 from raftchaos.probes.spec.resolved import ResolvedProbe
-from raftchaos.probes.traffic.call_log import RequestPeriod
 
 log = logging.getLogger(__name__)
 

@@ -3,7 +3,7 @@
 One check a second is too little to tell whether 2% or 12% of the requests fail during a short step. After a failure,
 a probe therefore makes *extra checks* between its *regular checks*. The regular checks remain an unbiased sample of
 time, and alone decide about outages and recovery. The extra checks only add evidence about the share of errors (see
-`raftchaos.experiments.evaluation.expectations.PolledExpectation`).
+`raftchaos.verdicts.evaluation.expectations.PolledExpectation`).
 
 If a fault affects calls at random, 20 regular checks can all be lucky, so the extra checks begin with the first fault.
 They do not for other faults, because they could then exhaust the rate limit of a healthy service in every experiment.
@@ -21,7 +21,7 @@ from http import HTTPStatus
 from math import inf
 from typing import Final
 
-from raftchaos.probes.results.probe_failures import ProbeFailure, ServiceFailure, UnexpectedStatus, is_slowness
+from raftchaos.measurements.probe_failures import ProbeFailure, ServiceFailure, UnexpectedStatus, is_slowness
 from raftchaos.probes.spec.resolved import ResolvedProbe
 
 MAX_CHECKS_PER_INTERVAL: Final = 5

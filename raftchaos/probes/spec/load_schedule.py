@@ -2,7 +2,7 @@
 
 Evenly spaced requests would stay in step with periodic work of the service. A worker that polls once a second would
 then coincide with every tenth request of a load of ten per second, or with none. The first case cannot be told from a
-page with a cache (see `raftchaos.experiments.evaluation.baseline.call_attribution`).
+page with a cache (see `raftchaos.verdicts.evaluation.baseline.call_attribution`).
 
 Time is therefore divided into equal slots with one request each, and the request's position moves back and forth
 through its slot as a triangle wave. Unlike random arrivals, this neither bunches requests nor leaves long gaps.

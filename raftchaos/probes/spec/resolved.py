@@ -41,7 +41,7 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     """A repeated check of the service.
 
     `parameters` and `expect` include all defaults, and use the camelCase keys of documents. `raftchaos.probes.catalog`
-    defines these keys for each probe type, and `raftchaos.experiments.evaluation` decides when the steady state is
+    defines these keys for each probe type, and `raftchaos.verdicts.evaluation` decides when the steady state is
     breached.
     """
 

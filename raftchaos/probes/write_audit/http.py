@@ -17,14 +17,7 @@ import aiohttp
 from msgspec.structs import replace
 
 from raftchaos.common import limits
-from raftchaos.probes.catalog.base import SecretReference
-from raftchaos.probes.http.response import HttpResponse, drain_response
-from raftchaos.probes.http.response_checks import ResponseChecker, check_response
-from raftchaos.probes.http.sequence import ExpectationCheck
-from raftchaos.probes.http.service_client import HttpRequest, ServiceClient, fetch_secrets
-from raftchaos.probes.http.session import HttpSession
-from raftchaos.probes.probers.base import ProbeAccess
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     AmbiguousReadStatus,
     RequestFailure,
     SequenceFailed,
@@ -32,6 +25,13 @@ from raftchaos.probes.results.probe_failures import (
     StoreRequestFailed,
     UnexpectedStatus,
 )
+from raftchaos.probes.catalog.base import SecretReference
+from raftchaos.probes.http.response import HttpResponse, drain_response
+from raftchaos.probes.http.response_checks import ResponseChecker, check_response
+from raftchaos.probes.http.sequence import ExpectationCheck
+from raftchaos.probes.http.service_client import HttpRequest, ServiceClient, fetch_secrets
+from raftchaos.probes.http.session import HttpSession
+from raftchaos.probes.probers.base import ProbeAccess
 from raftchaos.probes.spec.http_requests import ResponseExpected, SequenceRequest, split_origin
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.write_audit import RECORD_PLACEHOLDER

@@ -15,10 +15,7 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.common.network.http_client import describe_connect_error
-from raftchaos.probes.http.response_checks import ResponseChecker
-from raftchaos.probes.http.service_client import request_failure
-from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     NewestRecordsMissing,
     NoRecordsListed,
     NothingToVerify,
@@ -34,6 +31,9 @@ from raftchaos.probes.results.probe_failures import (
     StoreRequestFailed,
     TooManyWrites,
 )
+from raftchaos.probes.http.response_checks import ResponseChecker
+from raftchaos.probes.http.service_client import request_failure
+from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.results.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
 from raftchaos.probes.write_audit.http import StoreOperationError, open_http_stores
 

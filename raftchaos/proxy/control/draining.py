@@ -20,8 +20,8 @@ from msgspec import structs
 from raftchaos.common import limits
 from raftchaos.common.errors import FaultRefused, ProxyUnavailable, RaftchaosError
 from raftchaos.common.system.clock import Clock
-from raftchaos.probes.traffic.merging import merge_totals
-from raftchaos.probes.traffic.traffic_totals import TrafficTotals
+from raftchaos.measurements.merging import merge_totals
+from raftchaos.measurements.traffic_totals import TrafficTotals
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.inherited import InheritedProcess
 from raftchaos.proxy.control.messages import Telemetry

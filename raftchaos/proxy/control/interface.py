@@ -149,7 +149,7 @@ class ProxyControl(Protocol):
         """Remove and return the buffered traffic buckets, oldest first, without blocking.
 
         A *traffic bucket* holds the traffic statistics of one second, in the encoding of
-        `raftchaos.probes.traffic.traffic_bucket`. The buffer is bounded.
+        `raftchaos.measurements.traffic_bucket`. The buffer is bounded.
         """
         ...
 

@@ -35,9 +35,9 @@ from raftchaos.common.errors import (
 )
 from raftchaos.common.system.clock import Backoff, Clock
 from raftchaos.common.system.threads import shielded
-from raftchaos.probes.traffic.merging import BucketMerger
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
-from raftchaos.probes.traffic.traffic_totals import TrafficTotals
+from raftchaos.measurements.merging import BucketMerger
+from raftchaos.measurements.traffic_bucket import TrafficBucket
+from raftchaos.measurements.traffic_totals import TrafficTotals
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.draining import DrainingProcess, DrainingProcesses
 from raftchaos.proxy.control.inherited import connect_to_inherited

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.common import limits
-from raftchaos.probes.traffic.traffic_bucket import SHAPED
+from raftchaos.measurements.traffic_bucket import SHAPED
 from raftchaos.proxy.catalog.bandwidth import BandwidthParameters
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic

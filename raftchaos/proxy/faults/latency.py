@@ -15,7 +15,7 @@ import math
 from typing import ClassVar, Final
 
 from raftchaos.common import limits
-from raftchaos.probes.traffic.traffic_bucket import SHAPED
+from raftchaos.measurements.traffic_bucket import SHAPED
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.catalog.latency import LatencyParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM

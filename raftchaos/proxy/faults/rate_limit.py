@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from typing import ClassVar
 
-from raftchaos.probes.traffic.traffic_bucket import RATE_LIMITED
+from raftchaos.measurements.traffic_bucket import RATE_LIMITED
 from raftchaos.proxy.catalog.rate_limit import RateLimitParameters
 from raftchaos.proxy.engine.lru import LruTable
 from raftchaos.proxy.engine.matcher import ClientKey, path_of

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from raftchaos.common import limits
-from raftchaos.probes.traffic.traffic_bucket import SHAPED
+from raftchaos.measurements.traffic_bucket import SHAPED
 from raftchaos.proxy.catalog.slicer import SlicerParameters
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from raftchaos.probes.traffic.traffic_bucket import SHAPED
+from raftchaos.measurements.traffic_bucket import SHAPED
 from raftchaos.proxy.catalog.slow_close import SlowCloseParameters
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic

@@ -1,6 +1,6 @@
 """Aggregates the counters of all proxies into one traffic bucket per second.
 
-A traffic bucket (`raftchaos.probes.traffic.traffic_bucket`) holds the request counts, errors and latency histograms of
+A traffic bucket (`raftchaos.measurements.traffic_bucket`) holds the request counts, errors and latency histograms of
 one second. The aggregator also keeps running totals since the start of the process. Buckets and totals both limit the
 number of distinct names, such as those of endpoints, and count the rest as `OTHER`.
 
@@ -21,8 +21,8 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
-from raftchaos.probes.traffic.operations import OTHER_OPERATIONS, Operation, merge_operations, sort_by_requests
-from raftchaos.probes.traffic.traffic_bucket import (
+from raftchaos.measurements.operations import OTHER_OPERATIONS, Operation, merge_operations, sort_by_requests
+from raftchaos.measurements.traffic_bucket import (
     ALL_ENDPOINTS,
     CONTROL,
     NO_STATUS_COUNTS,
@@ -36,7 +36,7 @@ from raftchaos.probes.traffic.traffic_bucket import (
     StatusCounts,
     TrafficBucket,
 )
-from raftchaos.probes.traffic.traffic_totals import TrafficTotals, status_class
+from raftchaos.measurements.traffic_totals import TrafficTotals, status_class
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.measurement.counters import STATUS_STRIDE, OutcomeCounts, SecondCounters, is_failure
 from raftchaos.proxy.measurement.effects import Effects

@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Final
 
-from raftchaos.probes.traffic.call_log import MAX_SLOTS, CallLog, CallSlot
+from raftchaos.measurements.call_log import MAX_SLOTS, CallLog, CallSlot
 
 _MAX_SEND_SECONDS: Final = 0.05
 """Client data that arrives this long after the start of an unanswered call begins a new call.

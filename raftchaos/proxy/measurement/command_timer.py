@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections import deque
 
 from raftchaos.common import limits
-from raftchaos.probes.traffic.call_units import CallUnit
-from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
+from raftchaos.measurements.call_units import CallUnit
+from raftchaos.measurements.operations import OTHER_OPERATIONS
 from raftchaos.proxy.measurement.counters import SecondCounters
 
 

@@ -23,9 +23,9 @@ from typing import Any, Final
 
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import INDEX_SCALE, MIN_VALUE, bucket_index
-from raftchaos.probes.traffic.call_units import CallUnit
-from raftchaos.probes.traffic.endpoint_names import MAX_ENDPOINT_LENGTH, label_text, path_template
-from raftchaos.probes.traffic.traffic_bucket import OTHER, REQUEST
+from raftchaos.measurements.call_units import CallUnit
+from raftchaos.measurements.endpoint_names import MAX_ENDPOINT_LENGTH, label_text, path_template
+from raftchaos.measurements.traffic_bucket import OTHER, REQUEST
 from raftchaos.proxy.engine.matcher import path_of
 from raftchaos.proxy.measurement.calls import CallCounter
 from raftchaos.proxy.protocols.http1.parser import RequestHead

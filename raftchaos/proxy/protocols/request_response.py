@@ -17,7 +17,7 @@ from typing import Any, ClassVar, Final, Protocol
 
 from msgspec import Struct
 
-from raftchaos.probes.traffic.call_units import CallUnit
+from raftchaos.measurements.call_units import CallUnit
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic

@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
+from raftchaos.measurements.operations import OTHER_OPERATIONS
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.calls.writes import MAX_ASSIGNMENTS, Value, Write

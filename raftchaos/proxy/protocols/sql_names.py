@@ -11,7 +11,7 @@ import re
 from functools import lru_cache
 from typing import Final
 
-from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
+from raftchaos.measurements.operations import OTHER_OPERATIONS
 
 _KEYWORD_BEFORE_TABLE: Final = {
     b"select": b"from",

@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from functools import partial
 from typing import Final, NamedTuple
 
-from raftchaos.probes.results.probe_failures import ResponseTimeout
+from raftchaos.measurements.probe_failures import ResponseTimeout
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.history.jobs import (
     MIN_BUSY_BACKLOG,

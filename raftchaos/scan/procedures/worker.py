@@ -7,10 +7,10 @@ import math
 from collections.abc import Callable, Collection
 from typing import Final
 
+from raftchaos.measurements.probe_failure_text import describe_failure
+from raftchaos.measurements.probe_failures import CompletionsUnreadable
 from raftchaos.probes.jobs.errors import JobLedgerError, JobsNotCounted
 from raftchaos.probes.jobs.tracker import JobTracker
-from raftchaos.probes.results.probe_failure_text import describe_failure
-from raftchaos.probes.results.probe_failures import CompletionsUnreadable
 from raftchaos.scan.inputs.plan import ScanNotStarted, StartProblem
 from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.profiles import CallKey

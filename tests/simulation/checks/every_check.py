@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.raft.replicated_log import CommittedEntry
 from tests.simulation.checks.fault_check import FaultCheck
 from tests.simulation.checks.halt_check import HaltCheck
 from tests.simulation.checks.history_check import HistoryCheck

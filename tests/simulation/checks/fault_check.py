@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from raftchaos.cluster.state.progress import slot_of
 from raftchaos.common import limits
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.experiments.state.progress import slot_of
-from raftchaos.experiments.state.statuses import CoordinationMode
-from raftchaos.peer.agent.run_status import LocalRunPhase
+from raftchaos.experiments.statuses import CoordinationMode
+from raftchaos.node.agent.run_status import LocalRunPhase
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.common import limits
+from raftchaos.raft.replicated_log import CommittedEntry
 from tests.simulation.checks.fault_check import SLACK_SECONDS, is_overdue
 
 if TYPE_CHECKING:

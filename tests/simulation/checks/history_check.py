@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from raftchaos.cluster.state_machine.task_summary import decode_summary
+from raftchaos.cluster.state.task_summary import decode_summary
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster

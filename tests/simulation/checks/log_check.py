@@ -9,9 +9,9 @@ from __future__ import annotations
 import zlib
 from typing import TYPE_CHECKING
 
-from raftchaos.cluster.consensus.pysyncobj_adapter import Role
-from raftchaos.cluster.consensus.raft.state import RaftState
-from raftchaos.cluster.consensus.storage.journal import MemoryJournal
+from raftchaos.raft.protocol.state import RaftState
+from raftchaos.raft.pysyncobj_adapter import Role
+from raftchaos.raft.storage.journal import MemoryJournal
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster

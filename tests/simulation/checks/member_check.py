@@ -15,12 +15,12 @@ from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from raftchaos.cluster.consensus.entries import Configuration
-from raftchaos.cluster.replicated_log import CommittedEntry
-from raftchaos.cluster.state_machine.autopilot import ChangeReason
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state.autopilot import ChangeReason
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
-from raftchaos.experiments.state.nodes import Node, NodeStatus
+from raftchaos.raft.entries import Configuration
+from raftchaos.raft.replicated_log import CommittedEntry
 
 if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster

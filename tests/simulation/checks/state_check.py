@@ -8,17 +8,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.dedup import WORDING_KEYS
 from raftchaos.cluster.state_machine import commands as c
-from raftchaos.cluster.state_machine.dedup import WORDING_KEYS
 from raftchaos.cluster.state_machine.invariants import check
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.records.record import pack, to_plain
 from raftchaos.common.runs import RunId
-from raftchaos.experiments.reasons.sentences import describe, describe_explanation
-from raftchaos.experiments.results.obstacle_text import run_reason_text
-from raftchaos.experiments.state.statuses import ConcurrencyPolicy, CoordinationMode
+from raftchaos.experiments.statuses import ConcurrencyPolicy, CoordinationMode
+from raftchaos.raft.replicated_log import CommittedEntry
+from raftchaos.verdicts.wording.obstacle_text import run_reason_text
+from raftchaos.verdicts.wording.sentences import describe, describe_explanation
 from tests.support.core.state_machine_driver import finish_command
 
 if TYPE_CHECKING:

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from raftchaos.cluster.state_machine.task_summary import decode_summary
+from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.common import limits
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.reasons.sentences import describe_explanation
-from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
+from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
+from raftchaos.verdicts.wording.sentences import describe_explanation
 from tests.simulation.service import PROBE, PROBE_INTERVAL_SECONDS
 
 if TYPE_CHECKING:

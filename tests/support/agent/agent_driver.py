@@ -8,26 +8,26 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.runs import Run
 from raftchaos.cluster.state_machine.commands import Command, LeaderStarted, PlanRuns, RegisterNode, SubmitTask, encode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.errors import ProxyUnavailable
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLimits
-from raftchaos.experiments.state.runs import Run
-from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.experiments.statuses import CoordinationMode
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.spec.resolved import Pod, ResolvedFault, ResolvedStep
-from raftchaos.peer.agent.agent import Agent
-from raftchaos.peer.agent.context import PeerContext
-from raftchaos.peer.agent.halts import LocalHalts
-from raftchaos.peer.agent.revert_check import RevertChecker
+from raftchaos.node.agent.agent import Agent
+from raftchaos.node.agent.halts import LocalHalts
+from raftchaos.node.agent.revert_check import RevertChecker
+from raftchaos.node.context import PeerContext
+from raftchaos.node.log_clock import LogClock
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica

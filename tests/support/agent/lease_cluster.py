@@ -5,18 +5,18 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from raftchaos.cluster.log_clock import LogClock
-from raftchaos.cluster.replicated_log import ProposalResult
+from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state_machine.commands import Command, RegisterNode, decode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.errors import NoQuorum, OutcomeUnknown
-from raftchaos.peer.agent.context import PeerContext
-from raftchaos.peer.agent.leader import Leader
-from raftchaos.peer.agent.lease_renewer import LeaseRenewer
-from raftchaos.peer.agent.registration import Registration
-from raftchaos.peer.agent.term_planner import Planner
+from raftchaos.leader.loop import Leader
+from raftchaos.leader.term_planner import Planner
+from raftchaos.node.agent.lease_renewer import LeaseRenewer
+from raftchaos.node.agent.registration import Registration
+from raftchaos.node.context import PeerContext
+from raftchaos.node.log_clock import LogClock
+from raftchaos.raft.replicated_log import ProposalResult
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.virtual_time import VirtualClock
 

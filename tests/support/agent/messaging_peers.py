@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from types import SimpleNamespace
 from typing import Any
 
-from raftchaos.cluster.log_clock import LogClock
+from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.experiments.state.nodes import Node
-from raftchaos.peer.agent.context import PeerContext
+from raftchaos.node.context import PeerContext
+from raftchaos.node.log_clock import LogClock
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 
 

@@ -15,7 +15,7 @@ from raftchaos.analytics.recording.histogram import bucket_indices
 from raftchaos.analytics.recording.uptime import MAX_DELAY_SECONDS
 from raftchaos.analytics.results.views import Anomaly
 from raftchaos.analytics.series import Floats
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.measurements.traffic_bucket import TrafficBucket
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.counters import OPAQUE_SUCCESS_STATUS, STATUS_STRIDE, OutcomeCounts
 from tests.support.analytics.traffic import START

@@ -11,7 +11,7 @@ from raftchaos.analytics.resources.catalog import Catalog, built_in_entries
 from raftchaos.analytics.resources.discovery import Group, discover
 from raftchaos.analytics.results.resources import DiscoveredResource, Discovery, SeriesValue
 from raftchaos.analytics.spec.objective import PrometheusSource
-from raftchaos.cli.prometheus_server import present_values
+from raftchaos.cli.series.prometheus_server import present_values
 from raftchaos.common.subprocesses.ports import free_port
 from tests.applications.installation import unpack_from_debian
 from tests.support.processes.cluster_driver import wait_until

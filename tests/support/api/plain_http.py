@@ -7,7 +7,8 @@ from typing import Any
 
 import aiohttp
 
-from raftchaos.cluster.client import Client, Credentials
+from raftchaos.client.api_client import Client
+from raftchaos.client.endpoints import Credentials
 
 API = "/api/v1"
 

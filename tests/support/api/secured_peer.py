@@ -12,14 +12,14 @@ from typing import Any
 
 import aiohttp
 
+from raftchaos.api.auth import ListenerPolicy
+from raftchaos.api.server import ApiServer
 from raftchaos.cluster.state_machine import commands
 from raftchaos.common.identity.certificates import CertificateAuthority
 from raftchaos.common.identity.tls import PeerTlsContexts, client_context
 from raftchaos.common.identity.tokens import new_api_token
 from raftchaos.common.network.http_client import http_session
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.api.auth import ListenerPolicy
-from raftchaos.peer.api.server import ApiServer
 from tests.support.fakes.fake_peer import FakePeer, SharedLog
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 

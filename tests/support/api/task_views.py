@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from raftchaos.experiments.results.tasks import RunView, StepView, TaskView
+from raftchaos.verdicts.results.tasks import RunView, StepView, TaskView
 
 
 def run(**more: Any) -> RunView:

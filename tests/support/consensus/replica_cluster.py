@@ -9,11 +9,11 @@ import random
 from pathlib import Path
 from typing import Any
 
-from raftchaos.cluster.consensus.config import Timeouts
-from raftchaos.cluster.consensus.replica import Replica, ReplicaConfig
-from raftchaos.cluster.replicated_log import CommittedEntry, ReplicatedLog
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.clock import SystemClock
+from raftchaos.raft.config import Timeouts
+from raftchaos.raft.replica import Replica, ReplicaConfig
+from raftchaos.raft.replicated_log import CommittedEntry, ReplicatedLog
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.waiting import until
 

@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from raftchaos.cluster.consensus import codec, pysyncobj_adapter
-from raftchaos.cluster.consensus.config import ReplicaConfig
-from raftchaos.cluster.consensus.entries import (
+from raftchaos.raft import codec, pysyncobj_adapter
+from raftchaos.raft.config import ReplicaConfig
+from raftchaos.raft.entries import (
     APPLY_COMMAND,
     FIRST_ENTRY,
     OBSERVER_CHANGE,
@@ -27,12 +27,12 @@ from raftchaos.cluster.consensus.entries import (
     LogEntry,
     MemberChange,
 )
-from raftchaos.cluster.consensus.pysyncobj_adapter import Message
-from raftchaos.cluster.consensus.raft.node import RaftNode
-from raftchaos.cluster.consensus.storage.journal import MemoryJournal
-from raftchaos.cluster.consensus.storage.snapshot import Snapshot
-from raftchaos.cluster.consensus.transport.messages import validate
-from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.raft.protocol.node import RaftNode
+from raftchaos.raft.pysyncobj_adapter import Message
+from raftchaos.raft.replicated_log import CommittedEntry
+from raftchaos.raft.storage.journal import MemoryJournal
+from raftchaos.raft.storage.snapshot import Snapshot
+from raftchaos.raft.transport.messages import validate
 
 
 def command_entry(request_id: str, index: int, term: int) -> LogEntry:

@@ -16,13 +16,13 @@ from collections.abc import Callable
 
 from raftchaos.cluster.leases.leader_leases import LeaderLeases, Ping, WaitingPing
 from raftchaos.cluster.leases.node_lease import LeaseChange, NodeLease
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state_machine.apply.dispatch import EntryContext
 from raftchaos.cluster.state_machine.apply.dispatch import apply as core_apply
 from raftchaos.cluster.state_machine.commands import Command, LeaderStarted, NodeFailed, RegisterNode
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
-from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.peer.agent.leader import LEADER_TICK_INTERVAL
+from raftchaos.leader.loop import LEADER_TICK_INTERVAL
 
 NODE = "n1"
 TOLERANCE_SECONDS = 0.05  # A check may be late by this much.

@@ -15,8 +15,8 @@ from types import CodeType
 
 MARK = "(reworded)"
 IDENTIFIER_MODULES = (
-    "raftchaos.experiments.state.run_reasons",
-    "raftchaos.experiments.state.statuses",
+    "raftchaos.cluster.state.run_reasons",
+    "raftchaos.experiments.statuses",
     "raftchaos.faults.results.early_end_reasons",
 )
 """The modules whose strings are stored identifiers, although some of them read like sentences."""

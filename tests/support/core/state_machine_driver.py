@@ -9,32 +9,32 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from raftchaos.cluster.planning.ending import summarize
-from raftchaos.cluster.planning.planner import plan
-from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.evaluation import Evaluation
+from raftchaos.cluster.state.probe_assignment import assigned_nodes
+from raftchaos.cluster.state.progress import Progress
+from raftchaos.cluster.state.registry import NodeStatus
+from raftchaos.cluster.state.runs import ANY_NODE, Run
+from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.state_machine.state import ClusterState
-from raftchaos.cluster.state_machine.task_summary import FinishedTask, decode_summary
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.experiments.evaluation.evaluator import SteadyStateEvaluator
-from raftchaos.experiments.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, SampleSource, TaskSample
-from raftchaos.experiments.state.evaluation import Evaluation
-from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.experiments.state.probe_assignment import assigned_nodes
-from raftchaos.experiments.state.progress import Progress
-from raftchaos.experiments.state.resolved import ResolvedOrchestration, SafetyLimits
-from raftchaos.experiments.state.runs import ANY_NODE, Run
-from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.experiments.statuses import CoordinationMode
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from raftchaos.leader.planning.ending import summarize
+from raftchaos.leader.planning.planner import plan
+from raftchaos.measurements.traffic_bucket import NO_STATUS_COUNTS, PendingRequests, StatusCounts
 from raftchaos.probes.results.metric_timing import MetricReading
 from raftchaos.probes.spec.resolved import ResolvedProbe
-from raftchaos.probes.traffic.traffic_bucket import NO_STATUS_COUNTS, PendingRequests, StatusCounts
+from raftchaos.raft.replicated_log import CommittedEntry
+from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.verdicts.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, SampleSource, TaskSample
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_700_000_000_000

@@ -17,7 +17,7 @@ from tests.support.analytics.objectives import refresh_and_fit
 
 
 class FakeAnalyst:
-    """Implements `peer.api.interface.AnalystServices`."""
+    """Implements `api.interface.AnalystServices`."""
 
     def __init__(self, folder: Path, node: str, clock: Clock) -> None:
         self.desk = AnalystService(folder, node, clock)

@@ -12,25 +12,25 @@ from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.views import HealthScore
+from raftchaos.client.messages.cluster import StateDifference
+from raftchaos.client.messages.faults import ActiveFault
 from raftchaos.cluster.leases.node_lease import NodeLease
-from raftchaos.cluster.messages.cluster import StateDifference
-from raftchaos.cluster.messages.faults import ActiveFault
-from raftchaos.cluster.messages.quorum import Quorum
-from raftchaos.cluster.replicated_log import CommittedEntry, ReplicaMetrics, ReplicaStatus
+from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
+from raftchaos.cluster.state.registry import Node
+from raftchaos.cluster.state.runs import Run
+from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.commands import Command
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.experiments.state.nodes import Node
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
-from raftchaos.experiments.state.runs import Run
-from raftchaos.experiments.state.statuses import TaskStatus
-from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.validation.loader import parse_submission
+from raftchaos.measurements.traffic_totals import TrafficTotals
 from raftchaos.monitoring.metrics.source import ProcessUsage
 from raftchaos.monitoring.peer_health import DriftReport, PeerHealth
-from raftchaos.probes.traffic.traffic_totals import TrafficTotals
+from raftchaos.raft.quorum import Quorum
+from raftchaos.raft.replicated_log import CommittedEntry, ReplicaMetrics, ReplicaStatus
 from tests.support.core.state_machine_driver import finish_command
 
 TERM = 4

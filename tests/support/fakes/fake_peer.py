@@ -18,50 +18,47 @@ from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.analytics.results.views import HealthScore, Insight, Insights
 from raftchaos.analytics.spec.objective import PrometheusSource
+from raftchaos.api.events import EventFeed
+from raftchaos.api.interface import AnalystServices, EventGap, EventId, FanoutResult, ServiceAccountServices
+from raftchaos.api.server import ApiServer
+from raftchaos.api.survey import own_warnings
+from raftchaos.client.api_client import Client
+from raftchaos.client.endpoints import Credentials
+from raftchaos.client.messages.access import IssuedToken
+from raftchaos.client.messages.autopilot import RejoinBody
+from raftchaos.client.messages.cluster import HaltResponse, JoinBody, JoinResponse
+from raftchaos.client.messages.faults import ActiveFault
+from raftchaos.client.messages.reverts import RevertConfirmation, UnrevertedFault
+from raftchaos.client.messages.temporary_proxies import TemporaryProxyBody
+from raftchaos.client.reverts.confirmation import NodeReport, decide, nodes_to_confirm, unchecked_faults
 from raftchaos.cluster.autopilot.failed_nodes import judge_rejoin
-from raftchaos.cluster.client import Client, Credentials
-from raftchaos.cluster.messages.access import AuditLine, IssuedToken
-from raftchaos.cluster.messages.autopilot import RejoinBody, RejoinOutcome
-from raftchaos.cluster.messages.cluster import HaltResponse, JoinBody, JoinResponse
-from raftchaos.cluster.messages.faults import ActiveFault
-from raftchaos.cluster.messages.quorum import Quorum
-from raftchaos.cluster.messages.reverts import RevertConfirmation, UnrevertedFault
-from raftchaos.cluster.messages.temporary_proxies import TemporaryProxyBody
-from raftchaos.cluster.replicated_log import CommittedEntry, ProposalResult, ReplicaStatus
-from raftchaos.cluster.reverts.confirmation import NodeReport, decide, nodes_to_confirm, unchecked_faults
+from raftchaos.cluster.state.autopilot import RejoinOutcome
+from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
+from raftchaos.cluster.state.results import raise_for_result
 from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.audit import AuditLine
 from raftchaos.cluster.state_machine.backup import Backup
 from raftchaos.cluster.state_machine.backup import encode as encode_backup
 from raftchaos.cluster.state_machine.commands import Command
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
-from raftchaos.cluster.task_records.task_history import TaskRecord
 from raftchaos.common.errors import AnalystUnavailable, Conflict, NoQuorum, NotFound, RaftchaosError, Refused
 from raftchaos.common.events import Event
 from raftchaos.common.identity.callers import CALLER, Caller
 from raftchaos.common.identity.tokens import new_api_token, new_join_token
-from raftchaos.experiments.results.tasks import PlannedMetricProbe
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.interface import DryRunDetails
+from raftchaos.measurements.traffic_totals import TrafficTotals
 from raftchaos.monitoring.peer_health import PeerHealth
-from raftchaos.peer.api.events import EventFeed
-from raftchaos.peer.api.interface import (
-    AnalystServices,
-    EventGap,
-    EventId,
-    FanoutResult,
-    ProxyRecord,
-    ReportedWarnings,
-    ServiceAccountServices,
-    raise_for_result,
-)
-from raftchaos.peer.api.server import ApiServer
-from raftchaos.peer.api.survey import own_warnings
-from raftchaos.peer.discovery import Discovery
-from raftchaos.peer.objectives.collector import uncollected_states
-from raftchaos.probes.traffic.traffic_totals import TrafficTotals
+from raftchaos.node.health.reports import ReportedWarnings
+from raftchaos.node.objectives.collector import uncollected_states
+from raftchaos.node.proxies.proxy_config import ProxyRecord
+from raftchaos.node.services.discovery import Discovery
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from raftchaos.raft.quorum import Quorum
+from raftchaos.raft.replicated_log import CommittedEntry, ProposalResult, ReplicaStatus
+from raftchaos.verdicts.results.tasks import PlannedMetricProbe
+from raftchaos.verdicts.task_records.task_history import TaskRecord
 from tests.support.core.state_machine_driver import finish_command
 
 TERM = 3

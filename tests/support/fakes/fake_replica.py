@@ -12,12 +12,12 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
-from raftchaos.cluster.consensus.notify import Waiters
-from raftchaos.cluster.messages.quorum import Quorum
-from raftchaos.cluster.replicated_log import CommittedEntry, ProposalResult, ReplicaStatus, StateMachine
 from raftchaos.common import limits
 from raftchaos.common.errors import Busy, Conflict, NoQuorum, NotFound, OutcomeUnknown, RaftchaosError, Refused
 from raftchaos.common.system.clock import Clock, SystemClock
+from raftchaos.raft.notify import Waiters
+from raftchaos.raft.quorum import Quorum
+from raftchaos.raft.replicated_log import CommittedEntry, ProposalResult, ReplicaStatus, StateMachine
 
 
 class InMemoryNetwork:
@@ -97,7 +97,7 @@ class InMemoryNetwork:
 
 
 class InMemoryReplica:
-    """An in-memory replica. Implements `cluster.replicated_log.ReplicatedLog`."""
+    """An in-memory replica. Implements `raft.replicated_log.ReplicatedLog`."""
 
     def __init__(self, name: str, machine: StateMachine, network: InMemoryNetwork, *, voter: bool = True) -> None:
         self.name = name

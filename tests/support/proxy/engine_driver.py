@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftchaos.common.schema.validator import parse_model_or_raise
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.measurements.traffic_bucket import TrafficBucket
 from raftchaos.proxy.catalog import proxy_fault_type
 from raftchaos.proxy.engine.commands import (
     DOWNSTREAM,

@@ -6,27 +6,27 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.planning.summarizing import full_summary
-from raftchaos.cluster.task_records.task_history import RecordedOperation, TaskWithRuns, build_record
+from raftchaos.api.handlers.reports import merge_report
+from raftchaos.api.interface import FanoutResult
+from raftchaos.cluster.state.dependency_calls import DependencyUse, StoredDependencyCalls
+from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation
+from raftchaos.cluster.state.progress import Progress
+from raftchaos.cluster.state.runs import Run
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
-from raftchaos.experiments.evaluation.verdict import conclude
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
 from raftchaos.experiments.reasons.steady_state import NotRecovered
-from raftchaos.experiments.results.report import TASK_PERIODS, TaskReport
-from raftchaos.experiments.state.dependency_calls import DependencyUse, StoredDependencyCalls
-from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
-from raftchaos.experiments.state.progress import Progress
-from raftchaos.experiments.state.runs import Run
-from raftchaos.experiments.state.statuses import ReasonCategory, TaskStatus
+from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
-from raftchaos.peer.api.handlers.reports import merge_report
-from raftchaos.peer.api.interface import FanoutResult
-from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.leader.planning.summarizing import full_summary
+from raftchaos.measurements.call_units import CallUnit
+from raftchaos.measurements.probe_failures import ProbeFailure
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
-from raftchaos.probes.traffic.call_units import CallUnit
+from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.verdicts.evaluation.verdict import conclude
+from raftchaos.verdicts.results.report import TASK_PERIODS, TaskReport
+from raftchaos.verdicts.task_records.task_history import RecordedOperation, TaskWithRuns, build_record
 from tests.support.report.experiment_reports import START_MS, task
 
 CHECKS_PER_PHASE = 10

@@ -10,32 +10,31 @@ import msgspec
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
-from raftchaos.cluster.planning.ending import summarize
-from raftchaos.cluster.state_machine import task_summary
-from raftchaos.cluster.task_records.client_traffic import TrafficSecond, TrafficSelector
-from raftchaos.cluster.task_records.task_history import TaskRecord, TaskWithRuns, build_record
+from raftchaos.api.handlers.reports import merge_report
+from raftchaos.api.interface import FanoutResult
+from raftchaos.cluster.state import run_reasons, task_summary
+from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult
+from raftchaos.cluster.state.progress import Progress
+from raftchaos.cluster.state.runs import Run
+from raftchaos.cluster.state.tasks import Task
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.experiments.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.experiments.reasons.assertions import SuccessRate
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import FailedChecks, FailedRequests, ProbeCouldNotRun, TooManyErrors
 from raftchaos.experiments.reasons.steady_state import ClientRequestCount
-from raftchaos.experiments.results.report import TaskReport
-from raftchaos.experiments.state import run_reasons
-from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult
-from raftchaos.experiments.state.progress import Progress
-from raftchaos.experiments.state.resolved import AssertionKind, ResolvedOrchestration, SafetyLimits
-from raftchaos.experiments.state.runs import Run
-from raftchaos.experiments.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
-from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.resolved import AssertionKind, ResolvedOrchestration, SafetyLimits
+from raftchaos.experiments.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
-from raftchaos.peer.api.handlers.reports import merge_report
-from raftchaos.peer.api.interface import FanoutResult
-from raftchaos.probes.results.probe_failures import UnexpectedStatus
+from raftchaos.leader.planning.ending import summarize
+from raftchaos.measurements.probe_failures import UnexpectedStatus
 from raftchaos.probes.spec.resolved import ResolvedProbe
+from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from raftchaos.verdicts.results.report import TaskReport
+from raftchaos.verdicts.task_records.client_traffic import TrafficSecond, TrafficSelector
+from raftchaos.verdicts.task_records.task_history import TaskRecord, TaskWithRuns, build_record
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 
 START_MS = 1_789_000_000_000

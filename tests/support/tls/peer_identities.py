@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from raftchaos.common.identity.certificates import certificate_to_pem
-from raftchaos.peer.config import PeerSettings, peer_settings
-from raftchaos.peer.security.identity import PeerIdentity
+from raftchaos.node.config import PeerSettings, peer_settings
+from raftchaos.node.security.identity import PeerIdentity
 
 CLUSTER = "c" * 32
 NOW = 1_800_000_000.0

@@ -26,13 +26,14 @@ if VARIANT == "protocol":
     formats.PEER_PROTOCOL += 1  # type: ignore[misc]
 
 from raftchaos.cli.main import main  # noqa: E402
-from raftchaos.cluster.replicated_log import ProposalResult  # noqa: E402
-from raftchaos.cluster.state_machine import commands, results, snapshot, version_gate  # noqa: E402
+from raftchaos.cluster.state import results  # noqa: E402
+from raftchaos.cluster.state.results import CommandResult  # noqa: E402
+from raftchaos.cluster.state_machine import commands, snapshot, version_gate  # noqa: E402
 from raftchaos.cluster.state_machine.apply import dispatch as apply_dispatch  # noqa: E402
 from raftchaos.cluster.state_machine.apply.transaction import Transaction  # noqa: E402
-from raftchaos.cluster.state_machine.results import CommandResult  # noqa: E402
-from raftchaos.peer.agent.context import PeerContext  # noqa: E402 - after the version and the protocol
-from raftchaos.peer.lifecycle import join  # noqa: E402
+from raftchaos.node.context import PeerContext  # noqa: E402 - after the version and the protocol
+from raftchaos.node.joining import join  # noqa: E402
+from raftchaos.raft.replicated_log import ProposalResult  # noqa: E402
 
 if VARIANT == "snapshot":
     join.ReplicaConfig = partial(join.ReplicaConfig, entries_before_snapshot=4)

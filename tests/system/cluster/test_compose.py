@@ -18,7 +18,7 @@ import pytest
 import yaml
 
 from raftchaos._version import VERSION
-from raftchaos.peer.local_peer import responds_ok
+from raftchaos.peer.local.local_peer import responds_ok
 from tests.support.doc_pages import page_section, read_page, shell_commands
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import wait_until

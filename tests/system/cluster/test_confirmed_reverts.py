@@ -18,7 +18,7 @@ import pytest
 
 from raftchaos.common.identity.address_book import read_address_book
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
-from raftchaos.peer.config import default_name
+from raftchaos.node.config import default_name
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 from tests.support.processes.stuck_plugin import write_stuck_plugin
 

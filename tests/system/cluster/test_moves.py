@@ -7,7 +7,7 @@ import shutil
 from msgspec.structs import replace
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.peer.lifecycle.residence import read_residence, write_residence
+from raftchaos.node.joining.residence import read_residence, write_residence
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 
 

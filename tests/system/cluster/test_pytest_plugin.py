@@ -21,8 +21,8 @@ from raftchaos import Client
 from raftchaos.common.errors import InjectionFailed, InvalidDocument, OutcomeUnknown, UsageError
 from raftchaos.common.identity.usage_lock import TaskOwners
 from raftchaos.common.network.address import parse_address
-from raftchaos.experiments.state.statuses import TaskStatus
-from raftchaos.peer.local_peer import find_marked, responds_ok
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.peer.local.local_peer import find_marked, responds_ok
 from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
 from raftchaos.testing.chaos import Chaos, NoEffectWarning, Proxy
 from raftchaos.testing.shared_peer import join_shared_peer

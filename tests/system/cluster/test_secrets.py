@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.peer.api.routes import ROUTES
+from raftchaos.api.routes import ROUTES
 from tests.support.processes.cluster_driver import (
     Cluster,
     PeerProcess,

@@ -16,14 +16,14 @@ import msgpack
 import pytest
 
 from raftchaos.analytics.recording import storage
-from raftchaos.cluster.consensus.entries import APPLY_COMMAND, Call
-from raftchaos.cluster.consensus.storage import bootstrap
 from raftchaos.cluster.state_machine import commands
 from raftchaos.common.records import formats
 from raftchaos.common.records.files import write_record
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.peer.agent.proxy_config import ProxyConfig
-from raftchaos.peer.lifecycle.conversion import ARCHIVE
+from raftchaos.node.proxies.proxy_config import ProxyConfig
+from raftchaos.peer.recovery.earlier_release import ARCHIVE
+from raftchaos.raft.entries import APPLY_COMMAND, Call
+from raftchaos.raft.storage import bootstrap
 from tests.support.earlier_directories import DATA, add_voter, copy_directory
 from tests.support.processes.cluster_driver import (
     ApiError,

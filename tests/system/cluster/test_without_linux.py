@@ -17,7 +17,7 @@ import pytest
 from raftchaos.common.identity import unix_socket
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.files import is_locked
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import PeerProcess, command_line_of, run_raftchaos, wait_until
 from tests.support.processes.http_traffic import Upstream, probe
@@ -163,7 +163,7 @@ def test_a_fault_ends_when_the_peer_freezes_and_when_it_is_killed(own_laptop: La
 
 LOCAL_CHECKS = """
 import socket
-from raftchaos.peer.console.sessions import is_same_user
+from raftchaos.api.console.sessions import is_same_user
 from raftchaos.common.network.own_addresses import on_all_addresses, reaches_listener
 
 assert reaches_listener("0.0.0.0", 7480, on_all_addresses([7480]))

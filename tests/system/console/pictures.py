@@ -16,7 +16,7 @@ from typing import Any
 from PIL import Image
 
 from raftchaos.cli.demo.processes import DemoProcesses
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from tests.support.processes.browser_driver import Browser, chromium
 
 IMAGES = Path(__file__).parents[3] / "docs" / "img"

@@ -13,8 +13,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from raftchaos.cli.prometheus_series import read_series
-from raftchaos.cli.prometheus_server import prometheus_client
+from raftchaos.cli.series.prometheus_series import read_series
+from raftchaos.cli.series.prometheus_server import prometheus_client
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.requirements import require_programs

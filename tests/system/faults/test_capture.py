@@ -16,7 +16,7 @@ import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
-from raftchaos.peer.local_peer import MARK_VARIABLE, find_marked, kill_marked, new_mark
+from raftchaos.peer.local.local_peer import MARK_VARIABLE, find_marked, kill_marked, new_mark
 from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.processes.capture_driver import PROGRAM
 from tests.support.processes.cluster_driver import wait_until

@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from raftchaos.cluster.messages.temporary_proxies import TemporaryProxyBody
+from raftchaos.client.messages.temporary_proxies import TemporaryProxyBody
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.proxy_manager import ProxyManager
+from raftchaos.node.proxies.proxy_manager import ProxyManager
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.spec.proxy_spec import FaultSpec
 from raftchaos.proxy.spec.temporary import DatabaseProtocol

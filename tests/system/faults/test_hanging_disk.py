@@ -24,7 +24,7 @@ from raftchaos.faults.journal.offline_revert import revert_all
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.main import boot_clock
 from raftchaos.faults.reaper.pid_watch import process_start_time, read_stat
-from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.node.data_directory import DataDirectory
 
 pytestmark = pytest.mark.root
 

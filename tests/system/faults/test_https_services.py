@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos.api.routes import ROUTES
 from raftchaos.common.identity.certificates import create_server_certificate
 from raftchaos.common.identity.unix_socket import find_socket
 from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.files import write_atomically
-from raftchaos.peer.api.routes import ROUTES
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
 from tests.support.requirements import require_programs
 from tests.support.tls.server_certificates import write_certificate

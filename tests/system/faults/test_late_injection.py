@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.experiments.state.run_reasons import FIRST_ATTEMPT_LATE
+from raftchaos.cluster.state.run_reasons import FIRST_ATTEMPT_LATE
 from raftchaos.testing.chaos import Chaos
 from raftchaos.testing.shared_peer import Member
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until

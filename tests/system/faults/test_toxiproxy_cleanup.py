@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
+from raftchaos.api.toxiproxy.unmanaged import TOXIPROXY_LEASE
 from raftchaos.common import limits
-from raftchaos.peer.toxiproxy.unmanaged import TOXIPROXY_LEASE
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, kill_all, kill_helper, stop_main
 from tests.support.processes.toxiproxy_driver import ToxiproxyDriver, refuses, relays

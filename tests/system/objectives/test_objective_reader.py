@@ -16,9 +16,9 @@ from raftchaos.analytics.results.collection import CollectionStatus, LeftOutSeri
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.common import limits
 from raftchaos.common.network.http_client import http_session
-from raftchaos.peer.objectives import problems
-from raftchaos.peer.objectives.query_check import check_query
-from raftchaos.peer.objectives.reader import ObjectiveReader
+from raftchaos.node.objectives import problems
+from raftchaos.node.objectives.query_check import check_query
+from raftchaos.node.objectives.reader import ObjectiveReader
 from raftchaos.probes.catalog.prometheus import PrometheusParameters
 from raftchaos.probes.runtime.query_process import QueryProcess
 from tests.support.analytics.objective_peers import running_query_process

@@ -21,7 +21,7 @@ from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.records.files import read_record
 from raftchaos.common.records.formats import DATA_DIRECTORY
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.peer.agent.data_directory import StoredIdentity
+from raftchaos.node.data_directory import StoredIdentity
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, orchestration, outage, wait_until
 from tests.support.processes.http_traffic import Upstream, probe
 from tests.support.processes.virtual_machine import send_to_host

@@ -17,15 +17,15 @@ from urllib.request import urlopen
 import pytest
 
 from raftchaos.analytics.spec.objective import PrometheusSource
-from raftchaos.cli.prometheus_series import read_series
-from raftchaos.cli.prometheus_server import present_values, prometheus_client
+from raftchaos.cli.series.prometheus_series import read_series
+from raftchaos.cli.series.prometheus_server import present_values, prometheus_client
 from raftchaos.common.errors import UsageError
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.peer.objectives.query_check import check_query
+from raftchaos.measurements import probe_failures as failures
+from raftchaos.node.objectives.query_check import check_query
 from raftchaos.probes.catalog.prometheus import PrometheusParameters
 from raftchaos.probes.metrics.queries import DataTiming, RangeResult
 from raftchaos.probes.probers.base import ProbePolicy
-from raftchaos.probes.results import probe_failures as failures
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once
 from raftchaos.probes.spec.resolved import ResolvedProbe

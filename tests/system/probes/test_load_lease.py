@@ -9,11 +9,11 @@ from collections.abc import AsyncIterator
 import pytest
 
 from raftchaos.common.system.clock import SystemClock
+from raftchaos.measurements.traffic_bucket import TrafficBucket
 from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.supervisor import LoadProcess
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedLoad
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.timing, pytest.mark.gate]

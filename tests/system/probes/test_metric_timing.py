@@ -12,12 +12,7 @@ import pytest
 import yaml
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.probes.catalog.base import WebParameters
-from raftchaos.probes.metrics.client import PrometheusClient, RequestLimits
-from raftchaos.probes.metrics.inspector import Inspection, QueryInspector
-from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
-from raftchaos.probes.results.metric_timing import QueryTiming, SeriesCounts
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     MetricOutOfRange,
     ProbeFailure,
     QueryNotUnderstood,
@@ -27,6 +22,11 @@ from raftchaos.probes.results.probe_failures import (
     ScrapeIntervalUnknown,
     SeriesNotScraped,
 )
+from raftchaos.probes.catalog.base import WebParameters
+from raftchaos.probes.metrics.client import PrometheusClient, RequestLimits
+from raftchaos.probes.metrics.inspector import Inspection, QueryInspector
+from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.results.metric_timing import QueryTiming, SeriesCounts
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once
 from raftchaos.probes.spec.resolved import ResolvedProbe

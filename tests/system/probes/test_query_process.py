@@ -15,10 +15,10 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.measurements import probe_failures as failures
 from raftchaos.probes.catalog.base import SecretReference
 from raftchaos.probes.catalog.prometheus import PrometheusParameters
 from raftchaos.probes.metrics.queries import MAX_RESPONSE_BYTES, CounterNames, DataTiming, RangeResult, TooManySeries
-from raftchaos.probes.results import probe_failures as failures
 from raftchaos.probes.runtime.query_process import MAX_OPEN_QUERIES_PER_SERVER, QueryProcess
 from tests.support.analytics.objective_peers import running_query_process
 from tests.support.network_guard import LINK_LOCAL_ADDRESS

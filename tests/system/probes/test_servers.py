@@ -14,8 +14,7 @@ import pytest
 import yaml
 
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.probes.probers.base import ProbePolicy
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     AlertFiring,
     AlertFlapping,
     AlertRuleMissing,
@@ -30,6 +29,7 @@ from raftchaos.probes.results.probe_failures import (
     UnexpectedStatus,
     UnsupportedResultType,
 )
+from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once
 from raftchaos.probes.spec.resolved import ResolvedProbe

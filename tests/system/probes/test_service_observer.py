@@ -16,7 +16,7 @@ import msgspec
 import pytest
 
 from raftchaos.faults.observation.processes import ExitStatuses, ProcessTracker
-from raftchaos.probes.results.probe_failures import ServiceNotObservable
+from raftchaos.measurements.probe_failures import ServiceNotObservable
 from raftchaos.probes.results.service_activity import (
     LinkActivity,
     LinkRole,

@@ -16,7 +16,7 @@ import pytest
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.observation import moved_search
+from raftchaos.node.observation import moved_search
 from raftchaos.probes.catalog.prometheus import PrometheusParameters
 from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.query_process import QueryProcess

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from raftchaos.experiments.report import render_reports
+from raftchaos.verdicts.report import render_reports
 from tests.support.processes.browser_driver import chromium
 from tests.support.report import experiment_reports
 from tests.support.requirements import require_programs

@@ -18,7 +18,7 @@ import psutil
 import pytest
 from cryptography import x509
 
-from raftchaos.cluster.messages.cluster import JoinBody
+from raftchaos.client.messages.cluster import JoinBody
 from raftchaos.common.errors import Conflict, RaftchaosError, Unauthenticated
 from raftchaos.common.identity.certificates import (
     CertificateAuthority,
@@ -30,8 +30,8 @@ from raftchaos.common.identity.certificates import (
 from raftchaos.common.identity.subjects import PEER, Subject, parse_subject_uri
 from raftchaos.common.identity.tokens import JOIN_PREFIX, new_join_token, parse_join_token
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.peer.lifecycle.join import join_with_token
-from raftchaos.peer.lifecycle.start import JOIN_TOKEN_VARIABLE
+from raftchaos.node.joining.join import join_with_token
+from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
 from tests.support.secure_cluster import assert_join_refused, create_join_token
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.common.errors import HostEnvironmentError
-from raftchaos.peer.config import peer_settings
-from raftchaos.peer.lifecycle.start import run_peer
+from raftchaos.node.config import peer_settings
+from raftchaos.peer.start import run_peer
 from tests.support.processes.cluster_driver import Cluster, wait_until
 
 

@@ -15,14 +15,14 @@ from typing import Any
 
 import pytest
 
-from raftchaos.cluster.consensus import codec
-from raftchaos.cluster.consensus.transport import handshake
-from raftchaos.cluster.consensus.transport.handshake import Hello, PeerIdentity
 from raftchaos.common.identity.unix_socket import find_socket
 from raftchaos.common.records.files import read_record
 from raftchaos.common.records.formats import DATA_DIRECTORY
 from raftchaos.common.records.wire import LENGTH_PREFIX
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
+from raftchaos.raft import codec
+from raftchaos.raft.transport import handshake
+from raftchaos.raft.transport.handshake import Hello, PeerIdentity
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 from tests.support.requirements import require_programs
 from tests.support.secure_cluster import create_join_token, curl, run_cli, write_trusted_cas

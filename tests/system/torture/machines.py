@@ -18,7 +18,7 @@ import psutil
 from raftchaos.common import limits
 from raftchaos.common.records import checksummed
 from raftchaos.common.records.formats import RAFT_LOG
-from raftchaos.peer.lifecycle.start import JOIN_TOKEN_VARIABLE
+from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
 from tests.system.torture.api_client import API_PORT, Answer, Login, ask
 from tests.system.torture.network import Network, pids_in, run
 

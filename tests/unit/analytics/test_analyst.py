@@ -35,16 +35,16 @@ from raftchaos.analytics.analyst.supervisor import MAX_ANALYST_QUERIES, MAX_ANAL
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.views import InsightStatus
+from raftchaos.api.fanout import MAX_FANOUT_BYTES
 from raftchaos.common import limits
 from raftchaos.common.errors import AnalystUnavailable, Busy, NotFound, TooLarge
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.records.frames import frame_receiver
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.api.fanout import MAX_FANOUT_BYTES
-from raftchaos.peer.health.score import NodeHealth
-from raftchaos.peer.observation.analytics_feed import AnalyticsFeed
-from raftchaos.peer.observation.public_traffic import PublicTraffic
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.measurements.traffic_bucket import TrafficBucket
+from raftchaos.node.health.score import NodeHealth
+from raftchaos.node.observation.analytics_feed import AnalyticsFeed
+from raftchaos.node.observation.public_traffic import PublicTraffic
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.analytics.insights import WARNING
 from tests.support.analytics.objectives import line, objective, readings
@@ -316,7 +316,7 @@ def test_a_failed_computation_does_not_end_the_recording(tmp_path: Path, monkeyp
 
 async def test_a_new_analyst_is_sent_the_active_faults(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """In addition, data that the main process could not forward is counted as dropped."""
-    monkeypatch.setattr("raftchaos.peer.observation.analytics_feed.BUCKET_INTERVAL", 0.01)
+    monkeypatch.setattr("raftchaos.node.observation.analytics_feed.BUCKET_INTERVAL", 0.01)
     clock = SystemClock()
     analyst = AnalystProcess(tmp_path, "node-1", clock)
     proxy = ProxySupervisor(tmp_path / "proxy.sock", clock)

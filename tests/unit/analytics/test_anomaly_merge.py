@@ -10,8 +10,8 @@ import pytest
 
 from raftchaos.analytics.results.anomaly_merge import merge_anomalies
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
+from raftchaos.api.handlers.reports import MAX_PEER_FINDINGS, anomalies_of_peers
 from raftchaos.common.records.record import to_plain
-from raftchaos.peer.api.handlers.reports import MAX_PEER_FINDINGS, anomalies_of_peers
 
 START = 1_700_000_040.0  # This is a whole minute.
 

@@ -14,12 +14,7 @@ from raftchaos.analytics.health import (
 from raftchaos.analytics.results.analyst_report import ProxyLatency
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
-from raftchaos.probes.traffic.traffic_bucket import (
-    PendingRequests,
-    RequestTotals,
-    TrafficBucket,
-    decode_proxy_totals,
-)
+from raftchaos.measurements.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, decode_proxy_totals
 
 SPAN = limits.HEALTH_SAMPLE_SECONDS
 USUAL = {"web": ProxyLatency(10.0), "redis": ProxyLatency(0.2)}

@@ -13,7 +13,7 @@ from raftchaos.analytics.results.views import Estimate
 from raftchaos.analytics.series import Series
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.errors import UsageError
-from raftchaos.probes.traffic.traffic_bucket import CONTROL, SAMPLED, RequestGroup, TrafficBucket
+from raftchaos.measurements.traffic_bucket import CONTROL, SAMPLED, RequestGroup, TrafficBucket
 
 EDGES = np.geomspace(1.0, 10_000.0, 400)
 

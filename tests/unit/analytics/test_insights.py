@@ -18,7 +18,7 @@ from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.recorded_metrics import TRAFFIC_METRICS
 from raftchaos.analytics.results.views import Insight, InsightStatus, Limit, NoInsightReason
 from raftchaos.common.errors import UsageError
-from raftchaos.peer.config import peer_settings
+from raftchaos.node.config import peer_settings
 from tests.support.analytics.traffic import START, Traffic, record_traffic
 from tests.support.sweeps import sweep
 

@@ -11,7 +11,7 @@ from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.recorded_metrics import base_name, parse_objectives
 from raftchaos.analytics.results.views import Insight, InsightStatus, Limit, NoInsightReason
 from raftchaos.common.errors import AnalystUnavailable, UsageError
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.measurements.traffic_bucket import TrafficBucket
 from tests.support.analytics.recorded import fit_only
 from tests.support.analytics.traffic import START, Traffic, record_traffic
 

@@ -21,7 +21,7 @@ from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME, with_mountpoint
 from raftchaos.analytics.results.views import InsightStatus
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.measurements.traffic_bucket import TrafficBucket
 from tests.support.analytics.simulated_host import DISK, START, SimulatedHost, Usage
 from tests.support.waiting import until
 

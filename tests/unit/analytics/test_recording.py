@@ -22,7 +22,7 @@ from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.probes.traffic.traffic_bucket import MAX_EVENT_TYPES, TrafficBucket
+from raftchaos.measurements.traffic_bucket import MAX_EVENT_TYPES, TrafficBucket
 from tests.support.fakes.fake_clock import FakeClock
 
 T0 = 1_700_000_000

@@ -12,7 +12,7 @@ import yaml
 from raftchaos.cli.files import experiments_of, read_documents
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.experiments import scenarios
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import load_documents, parse_submission
 from raftchaos.probes.spec.http_requests import ResponseExpected
 

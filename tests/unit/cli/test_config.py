@@ -9,7 +9,7 @@ import pytest
 from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.common.network.address import DEFAULT_API
 from raftchaos.common.schema.names import is_name
-from raftchaos.peer.config import default_name, load_settings, peer_settings, read_config
+from raftchaos.node.config import default_name, load_settings, peer_settings, read_config
 
 CONFIG = """\
 name: node-7

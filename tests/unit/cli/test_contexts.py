@@ -11,17 +11,25 @@ from pathlib import Path
 import click
 import pytest
 
-from raftchaos.cli import AUTO_PEER, local_peer
+from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.commands.exec import command as exec_command
-from raftchaos.cli.connection import call_peer
-from raftchaos.cli.contexts import Login, contexts_file, credentials_for, read_contexts, usable_logins, write_context
-from raftchaos.cluster.client import Client
+from raftchaos.cli.peers import local_peer
+from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.peers.contexts import (
+    Login,
+    contexts_file,
+    credentials_for,
+    read_contexts,
+    usable_logins,
+    write_context,
+)
+from raftchaos.client.api_client import Client
 from raftchaos.common.errors import HostEnvironmentError, Unreachable, UsageError
 from raftchaos.common.identity import unix_socket
 from raftchaos.common.network.address import DEFAULT_API
 from raftchaos.common.system.portability import short_socket_path
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE, runtime_directory
-from raftchaos.peer.temporary_peer import startup_lock
+from raftchaos.peer.local.temporary_peer import startup_lock
 
 LOCAL_ADDRESS = DEFAULT_API
 REMOTE_ADDRESS = "node-1.example:7480"
@@ -150,7 +158,7 @@ def test_faults_for_a_killed_peer_do_not_go_to_another_local_one(own_peer: socke
 
 
 def test_a_command_does_not_wait_forever_for_another_to_start_a_peer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.peer.temporary_peer._STARTUP_LOCK_SECONDS", 0.1)
+    monkeypatch.setattr("raftchaos.peer.local.temporary_peer._STARTUP_LOCK_SECONDS", 0.1)
     with startup_lock(runtime_directory()), pytest.raises(HostEnvironmentError, match="another raftchaos command"):
         local_peer.ensure_peer(AUTO_PEER, ())
 

@@ -7,13 +7,14 @@ from collections.abc import Callable
 import click
 import pytest
 
+from raftchaos.api.views import proxy_view
 from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
-from raftchaos.cli import captured_command, local_peer
+from raftchaos.cli import captured_command
 from raftchaos.cli.commands import exec as program
-from raftchaos.cluster.messages.faults import ProxyView
+from raftchaos.cli.peers import local_peer
+from raftchaos.client.messages.faults import ProxyView
 from raftchaos.common.subprocesses import host_override
-from raftchaos.peer.api.interface import ProxyRecord
-from raftchaos.peer.api.views import proxy_view
+from raftchaos.node.proxies.proxy_config import ProxyRecord
 from tests.support.cli import CliResult
 
 

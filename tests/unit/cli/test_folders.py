@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cli.main import main
-from raftchaos.peer.config import peer_settings
+from raftchaos.node.config import peer_settings
 from tests.support.cli import CliResult
 
 Command = Callable[..., CliResult]

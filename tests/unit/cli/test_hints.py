@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from raftchaos.cli.hints import collect_corrections, unreached_request_hints
-from raftchaos.cluster.client import Client
+from raftchaos.api.task_views import reason_view
+from raftchaos.cli.tasks.hints import collect_corrections, unreached_request_hints
+from raftchaos.client.api_client import Client
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.reasons.execution import (
     AmountNotReached,
@@ -16,7 +17,6 @@ from raftchaos.experiments.reasons.execution import (
     FaultAffectedNothing,
     FaultFellShort,
 )
-from raftchaos.peer.api.task_views import reason_view
 from tests.support.api.task_views import step, task
 
 

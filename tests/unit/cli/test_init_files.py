@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cli.init_files import check_application_owner, set_aside, signature, signed_files, write_files
+from raftchaos.cli.init.files import check_application_owner, set_aside, signature, signed_files, write_files
 from raftchaos.common.errors import Conflict
 from tests.support.cli import CliResult
 

@@ -13,7 +13,7 @@ import yaml
 
 from raftchaos.cli.passwords import PASSWORD_VARIABLE
 from raftchaos.common.system import portability
-from raftchaos.peer.config import load_settings
+from raftchaos.node.config import load_settings
 from tests.support.cli import CliResult
 from tests.support.services.order_service import API_TOKEN, PASSWORD, USER, OrderService, order_service
 

@@ -8,8 +8,8 @@ import threading
 
 import pytest
 
-from raftchaos.cli.connection import call_peer
-from raftchaos.cluster.client import Client
+from raftchaos.cli.peers.connection import call_peer
+from raftchaos.client.api_client import Client
 
 
 def test_a_signal_that_interrupts_no_system_call_is_noticed() -> None:

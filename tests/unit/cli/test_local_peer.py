@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cli.local_peer import manual_start_reason
-from raftchaos.peer.config import peer_settings
-from raftchaos.peer.local_peer import peer_startup_error
+from raftchaos.cli.peers.local_peer import manual_start_reason
+from raftchaos.node.config import peer_settings
+from raftchaos.peer.local.local_peer import peer_startup_error
 
 
 @pytest.mark.parametrize(

@@ -7,14 +7,8 @@ import pytest
 from raftchaos.cli.views.matrix import MAX_WIDTH, matrix_parts, table_lines
 from raftchaos.cli.views.output import render
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.report.matrix.text import matrix_table
-from raftchaos.experiments.results.dependency_matrix import (
-    CellFinding,
-    CellOutcome,
-    CellPosition,
-    FaultKind,
-    MatrixCell,
-)
+from raftchaos.dependency_table.text import matrix_table
+from raftchaos.experiments.dependency_matrix import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
 
 
 def failed_row(dependency: str, outcome: CellOutcome, restarts: int = 0) -> list[MatrixCell]:

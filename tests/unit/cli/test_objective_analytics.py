@@ -14,13 +14,13 @@ import pytest
 from raftchaos.analytics.analyst.protocol import ObjectivesUpdate
 from raftchaos.analytics.health import compute_health, objective_measurements
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
+from raftchaos.api.interface import FanoutResult
+from raftchaos.api.survey import Survey, own_warnings
 from raftchaos.cli.mcp.server import Tools
+from raftchaos.cluster.state.objectives import ObjectiveAccess
 from raftchaos.cluster.state_machine.commands import RegisterNode, ReportObjectiveAccess
-from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.schedule_warnings import find_obstacle
-from raftchaos.peer.api.interface import FanoutResult
-from raftchaos.peer.api.survey import Survey, own_warnings
+from raftchaos.leader.schedule_warnings import find_obstacle
 from tests.support.analytics.objectives import Shape, history, line, objective, raised, readings
 from tests.support.cli import AsyncCliRunner
 from tests.support.fakes.fake_analyst import FakeAnalyst

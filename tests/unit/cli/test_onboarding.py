@@ -13,13 +13,14 @@ import pytest
 import yaml
 
 from raftchaos.cli.commands.scan import plan_from_arguments
-from raftchaos.cli.init_files import write_files
-from raftchaos.cli.onboarding import peer, ports
-from raftchaos.cli.onboarding.experiments import starter_experiment
-from raftchaos.cli.scan_config import DEFAULT_CONFIG
+from raftchaos.cli.init.files import write_files
+from raftchaos.cli.scan.config import DEFAULT_CONFIG
 from raftchaos.cli.views.output import as_yaml
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.peer.config import peer_settings, read_config
+from raftchaos.node.config import peer_settings, read_config
+from raftchaos.onboarding.experiments import starter_experiment
+from raftchaos.peer.local import plan as peer
+from raftchaos.peer.local import ports
 from tests.support.cli import CliResult
 
 INIT_OPTIONS = ("--url", "127.0.0.1:1", "--max-latency-ms", "500")
@@ -147,7 +148,7 @@ def test_the_peer_to_start_is_that_of_the_project(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Ignore the peers of other tests.
-    monkeypatch.setattr("raftchaos.cluster.client.endpoints.local_peers", list)
+    monkeypatch.setattr("raftchaos.client.endpoints.local_peers", list)
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer`\n")
     assert raftchaos("init", *INIT_OPTIONS).code == 0
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer --config chaos/peer.yaml`\n")

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cli import AUTO_PEER
-from raftchaos.cli.contexts import TOKEN_VARIABLE, Login, write_context
-from raftchaos.cli.other_members import call_peer_or_members, find_stopped_peer
-from raftchaos.cluster.client import Client
+from raftchaos.cli.peers.contexts import TOKEN_VARIABLE, Login, write_context
+from raftchaos.cli.peers.other_members import call_peer_or_members, find_stopped_peer
+from raftchaos.client.api_client import Client
 from raftchaos.common.errors import Unreachable
 from raftchaos.common.identity.address_book import AddressBook, TlsFiles, write_address_book
 from raftchaos.common.identity.certificates import CertificateAuthority, certificate_to_pem, key_to_pem

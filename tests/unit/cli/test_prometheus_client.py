@@ -12,12 +12,12 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from raftchaos.analytics.spec.objective import PrometheusSource
-from raftchaos.cli.prometheus_server import TOKEN_VARIABLE, present_values
+from raftchaos.cli.series.prometheus_server import TOKEN_VARIABLE, present_values
 from raftchaos.common.errors import UsageError
+from raftchaos.measurements.probe_failures import MonitoringBusy
 from raftchaos.probes.catalog.base import WebParameters
 from raftchaos.probes.metrics.client import Pauses, PrometheusClient, RequestLimits
 from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
-from raftchaos.probes.results.probe_failures import MonitoringBusy
 from raftchaos.probes.runtime.access import DirectAccess
 
 SUCCESS = {"status": "success", "data": {"resultType": "scalar", "result": [7, "7"]}}

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cluster.messages.reverts import UnrevertedFault
-from raftchaos.cluster.restore import prepare_restored_state
+from raftchaos.client.messages.reverts import UnrevertedFault
 from raftchaos.cluster.state_machine import snapshot
-from raftchaos.peer.lifecycle.recovery import read_backup
+from raftchaos.peer.recovery.initial_state import prepare_restored_state
+from raftchaos.peer.recovery.offline import read_backup
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 from tests.support.processes.cluster_driver import run_raftchaos

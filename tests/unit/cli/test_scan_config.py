@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cli.commands.scan import command, plan_from_arguments
-from raftchaos.cli.onboarding.credentials import command_has_credential
-from raftchaos.cli.scan_config import DEFAULT_CONFIG
+from raftchaos.cli.scan.config import DEFAULT_CONFIG
 from raftchaos.common.errors import UsageError
 from raftchaos.common.subprocesses.spawn import is_replaceable_by_others
+from raftchaos.onboarding.credentials import command_has_credential
 from raftchaos.scan.inputs.plan import ScanPlan
 from raftchaos.scan.model.roles import TableOverrides
 

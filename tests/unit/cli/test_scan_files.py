@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cli.scan_files import find_project_file, read_accepted, write_accepted
+from raftchaos.cli.scan.files import find_project_file, read_accepted, write_accepted
 from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.wording.accepted import with_findings

@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cli.commands.scan import command
-from raftchaos.cli.scan_files import keep_details
+from raftchaos.cli.scan.files import keep_details
 from raftchaos.cli.views.markup import render_markup
 from raftchaos.cli.views.scan import scan_parts
 from raftchaos.cli.views.scan_findings import FindingsView

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cli.commands.scan import command
-from raftchaos.cli.scan_replay import replay_arguments
+from raftchaos.cli.scan.replay import replay_arguments
 
 
 def arguments_for(line: str) -> list[str] | None:

@@ -37,7 +37,7 @@ UNUSED_BY_PEER_COMMANDS = (
     "psutil",
     "uvloop",
     "cryptography",
-    "raftchaos.experiments.results.report",
+    "raftchaos.verdicts.results.report",
 )
 """The modules that a command which only calls a peer must not import."""
 
@@ -52,7 +52,7 @@ EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
         (["--version"], HEAVY_MODULES, "raftchaos"),
         (
             ["status", "--peer", "127.0.0.1:1"],
-            (*UNUSED_BY_PEER_COMMANDS, "raftchaos.experiments.results.tasks"),
+            (*UNUSED_BY_PEER_COMMANDS, "raftchaos.verdicts.results.tasks"),
             "no peer responded: 127.0.0.1:1: no peer is running there",
         ),
         (["task", "list", "--peer", "127.0.0.1:1"], UNUSED_BY_PEER_COMMANDS, "no peer responded"),

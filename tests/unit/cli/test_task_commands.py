@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from junitparser import JUnitXml
 
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 from tests.support.waiting import until

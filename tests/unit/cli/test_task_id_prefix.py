@@ -7,9 +7,9 @@ from typing import cast
 import pytest
 
 from raftchaos.cli.completion import with_task_id
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common.errors import NotFound, UsageError
-from raftchaos.experiments.results.tasks import Tasks as Page
+from raftchaos.verdicts.results.tasks import Tasks as Page
 from tests.support.api.task_views import task
 
 

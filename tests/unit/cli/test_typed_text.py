@@ -10,14 +10,14 @@ import pytest
 
 from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.analytics.spec.objective_file import read_model
-from raftchaos.cli.scan_config import read_settings
+from raftchaos.cli.scan.config import read_settings
 from raftchaos.common.errors import InvalidDocument, UsageError
-from raftchaos.experiments.report import render_reports
-from raftchaos.experiments.results.report import TaskReport
 from raftchaos.experiments.validation.loader import load_documents, parse_submission
-from raftchaos.peer.config import read_config
+from raftchaos.node.config import read_config
 from raftchaos.scan.inputs.openapi.document import parse_document
 from raftchaos.scan.wording.accepted import accepted_document, parse_accepted
+from raftchaos.verdicts.report import render_reports
+from raftchaos.verdicts.results.report import TaskReport
 from tests.support.report.experiment_reports import passed_report
 
 SPELLINGS = ["7", "007", "1.10", "1e3", "0x1F", "2026-01-31", "NO", "True"]

@@ -30,14 +30,14 @@ from raftchaos.cli.views.progress import (
 )
 from raftchaos.cli.views.series import series_format
 from raftchaos.cli.views.task import format_active_seconds, format_affected, format_counters, task_exit_code, task_parts
-from raftchaos.cluster.messages.autopilot import AutopilotView
-from raftchaos.cluster.messages.cluster import ClusterStatus, NodeCounts, NodeView, NotificationCounts
-from raftchaos.cluster.messages.quorum import Quorum
+from raftchaos.client.messages.autopilot import AutopilotView
+from raftchaos.client.messages.cluster import ClusterStatus, NodeCounts, NodeView, NotificationCounts
+from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.common.errors import NoQuorum, error_classes_by_code
-from raftchaos.experiments.results.explanations import explain_run_reason
-from raftchaos.experiments.results.tasks import PreviewResponse
-from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.experiments.statuses import CoordinationMode
+from raftchaos.raft.quorum import Quorum
+from raftchaos.verdicts.results.tasks import PreviewResponse
+from raftchaos.verdicts.wording.explanations import explain_run_reason
 from tests.support.api.task_views import run, step, task
 
 LOST_FAULT = {"run": "t/1/0/node-2/1", "task": "t", "node": "node-2", "status": "nodeLost"}

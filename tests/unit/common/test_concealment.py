@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos.common.concealment import Concealer
 from raftchaos.common.hints import RunCommand
-from raftchaos.probes.results.probe_failures import MeasurementTimeout, TextNotFound
+from raftchaos.measurements.probe_failures import MeasurementTimeout, TextNotFound
 
 URL = "https://me:pa55word@chat.example/services/Zq8pLk2v?key=Xw9RtB4n"
 

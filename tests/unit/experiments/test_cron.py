@@ -10,9 +10,9 @@ from zoneinfo import ZoneInfo
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.experiments.schedules import ScheduleTiming
 from raftchaos.experiments.spec.cron import latest_due_ms, next_due_ms
 from raftchaos.experiments.spec.schedule import ScheduleSpec
-from raftchaos.experiments.state.schedules import ScheduleTiming
 
 ZONES = [
     "Africa/Cairo",

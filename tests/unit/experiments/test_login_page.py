@@ -12,8 +12,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from raftchaos.measurements.probe_failures import ProbeFailure, UnexpectedStatus
 from raftchaos.probes.probers.base import ProbePolicy
-from raftchaos.probes.results.probe_failures import ProbeFailure, UnexpectedStatus
 from raftchaos.probes.runtime.runner import create_prober
 from tests.support.doc_pages import read_page
 from tests.support.documents import resolve_experiment

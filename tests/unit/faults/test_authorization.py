@@ -20,7 +20,7 @@ from raftchaos.common.network.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANN
 from raftchaos.common.schema.base import SpecModel, document_fields
 from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.common.schema.secrets import SECRET_URL
-from raftchaos.experiments.state.resolved import HookAt, ResolvedHook
+from raftchaos.experiments.resolved import HookAt, ResolvedHook
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Host, NodeContext
 from raftchaos.faults.catalog.cpu_load import CpuLoadParameters
@@ -34,7 +34,7 @@ from raftchaos.faults.spec.process_selector import ProcessSelection
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import Pod, ResolvedFault, ResolvedStep
 from raftchaos.faults.spec.traffic_access import TrafficAccess
-from raftchaos.peer.kubernetes.request_authorization import authorize_requests
+from raftchaos.node.kubernetes.request_authorization import authorize_requests
 from raftchaos.probes.catalog import PROBES, probe_type
 from raftchaos.probes.catalog.base import CONNECTS_TO_URL
 from raftchaos.probes.spec.http_requests import RequestPath

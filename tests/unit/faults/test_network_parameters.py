@@ -10,7 +10,7 @@ import pytest
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.common.schema.validator import parse_model_or_raise
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import load_documents, resolve
 from raftchaos.faults.spec.registry import FAULTS
 

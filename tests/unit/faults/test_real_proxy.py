@@ -26,7 +26,7 @@ from raftchaos.faults.proxy_adapter import bypass
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
-from raftchaos.peer.agent.proxy_manager import ProxyManager
+from raftchaos.node.proxies.proxy_manager import ProxyManager
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from tests.support.faults.executor_driver import undo_open_records

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.registry import Node, NodeStatus
+from raftchaos.cluster.state.targeting import select_nodes
 from raftchaos.common.errors import InvalidDocument, NodeTooSlow, NotFound, Refused
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.network.tcp_address import TcpAddress
-from raftchaos.experiments.state.nodes import Node, NodeStatus
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
-from raftchaos.experiments.state.targeting import select_nodes
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import parse_submission
 from raftchaos.faults.network import netns, target_resolver
 from raftchaos.faults.network.sock_diag import Endpoint
@@ -37,7 +37,7 @@ from raftchaos.faults.selection.lookup import OtherNodes, find_instances, unknow
 from raftchaos.faults.selection.model import Cgroup, Selection, SocketOwner
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
-from raftchaos.peer.service_lookup import with_service_nodes
+from raftchaos.node.services.service_lookup import with_service_nodes
 
 HOST = 1
 CONTAINER = 2

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cluster.messages.access import AuditCaller, AuditLine, AuditOutcome
+from raftchaos.cluster.state_machine.audit import AuditCaller, AuditLine, AuditOutcome
 from raftchaos.monitoring.audit_file import AuditFile
 
 CALLER = AuditCaller("ops", "operator", "10.0.0.7", "token:abc")

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.system import logs

@@ -15,20 +15,23 @@ from raftchaos.analytics.results.analyst_report import AnalystReport, LatestComp
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis
 from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, NoInsightReason, Prediction
+from raftchaos.client.messages.cluster import StateDifference
+from raftchaos.client.messages.faults import ActiveFault
 from raftchaos.cluster.leases.node_lease import NodeLease
-from raftchaos.cluster.messages.cluster import StateDifference
-from raftchaos.cluster.messages.faults import ActiveFault
+from raftchaos.cluster.state.cells import CellHistory, CellResult, StoredCell
+from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
 from raftchaos.cluster.state_machine import commands
-from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunId
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.state.cells import CellDefinition, CellHistory, CellResult, StoredCell
-from raftchaos.experiments.state.schedules import Firing, Freeze, Schedule, ScheduleTiming
+from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.schedules import Firing, Freeze, Schedule, ScheduleTiming
 from raftchaos.faults.results.observed_faults import ObservedFault
+from raftchaos.measurements.operations import Operation
+from raftchaos.measurements.traffic_totals import TrafficTotals
 from raftchaos.monitoring.live_events import LiveEvents
 from raftchaos.monitoring.metrics.catalog import METRICS, max_series
 from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel
@@ -36,8 +39,6 @@ from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.exposition import MetricsExporter
 from raftchaos.monitoring.metrics.task_series import failing_cells_family, skipping_schedules_family
 from raftchaos.monitoring.peer_health import DriftReport
-from raftchaos.probes.traffic.operations import Operation
-from raftchaos.probes.traffic.traffic_totals import TrafficTotals
 from tests.support.analytics.insights import WARNING
 from tests.support.core.state_machine_driver import finish_command, orchestration, step
 from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FakeMetricsSource, FixedClock, large_cluster_source

@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.network.kubernetes import Json
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import parse_submission
 from raftchaos.faults.spec.resolved import PodRule
 from raftchaos.operator.documents import to_document

@@ -12,14 +12,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.client import Client
-from raftchaos.cluster.messages.schedules import FiringView, FreezeView, ScheduleView
+from raftchaos.api.task_views import find_task
+from raftchaos.client.api_client import Client
+from raftchaos.client.messages.schedules import FiringView, FreezeView, ScheduleView
 from raftchaos.common.errors import Conflict, HostEnvironmentError, NoQuorum, Refused
 from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.system.clock import Clock, SystemClock
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.results.tasks import Tasks
-from raftchaos.experiments.state.statuses import ConcurrencyPolicy
+from raftchaos.experiments.statuses import ConcurrencyPolicy
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.controller import ExperimentController
 from raftchaos.operator.informer import ExperimentInformer
@@ -28,7 +28,7 @@ from raftchaos.operator.metrics import OperatorMetrics
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.reconcile import FINALIZER, TASK_ANNOTATION, ExperimentResource
 from raftchaos.operator.schedules import ScheduleReconciler
-from raftchaos.peer.api.task_views import find_task
+from raftchaos.verdicts.results.tasks import Tasks
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 from tests.support.core_tasks import pod_step
 from tests.support.waiting import until

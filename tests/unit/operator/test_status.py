@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftchaos.common.records.record import from_plain, to_plain
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.operator.status import ResourcePhase, ResourceStatus
 
 

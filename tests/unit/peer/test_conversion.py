@@ -16,21 +16,21 @@ from typing import Any
 import msgpack
 import pytest
 
-from raftchaos.cluster.consensus.entries import APPLY_COMMAND, Call
-from raftchaos.cluster.consensus.storage.wal import read_journal
+from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state_machine import snapshot
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.errors import Conflict, DataCorrupt, HostEnvironmentError, NotFound, UnsupportedFormat
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.identity.unix_socket import listener_pid
 from raftchaos.common.records import formats
 from raftchaos.common.records.files import needs_conversion, read_record, write_record
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.peer.agent.data_directory import DataDirectory, read_identity
-from raftchaos.peer.config import peer_settings
-from raftchaos.peer.lifecycle.conversion import ARCHIVE, convert_at_start, has_to_rejoin, restore_directory
-from raftchaos.peer.lifecycle.former_scans import SCANS_FILE
-from raftchaos.peer.lifecycle.recovery import Restoration, read_backup, restore
+from raftchaos.node.config import peer_settings
+from raftchaos.node.data_directory import DataDirectory, read_identity
+from raftchaos.peer.conversion.former_scans import SCANS_FILE
+from raftchaos.peer.recovery.earlier_release import ARCHIVE, convert_at_start, has_to_rejoin, restore_directory
+from raftchaos.peer.recovery.offline import Restoration, read_backup, restore
+from raftchaos.raft.entries import APPLY_COMMAND, Call
+from raftchaos.raft.storage.wal import read_journal
 from tests.support.earlier_directories import DATA, add_voter, append_entry, copy_directory
 from tests.support.processes.cluster_driver import wait_until
 

@@ -10,7 +10,7 @@ import pytest
 
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.peer.local_peer import LoggedProcess, find_marked, kill_marked, new_mark, responds_ok
+from raftchaos.peer.local.local_peer import LoggedProcess, find_marked, kill_marked, new_mark, responds_ok
 
 HELPER = "import time; time.sleep(600)"
 # This program starts a helper in a new session, as a peer does, prints the helper's process id, and waits.

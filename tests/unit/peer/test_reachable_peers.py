@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.common.errors import Refused
-from raftchaos.peer.config import join_command
-from raftchaos.peer.security.admission import check_reachable
+from raftchaos.leader.members.admission import check_reachable
+from raftchaos.node.config import join_command
 
 
 def test_a_peer_on_loopback_does_not_join_those_of_other_machines() -> None:

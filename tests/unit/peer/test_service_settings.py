@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from raftchaos.peer.config import peer_settings
+from raftchaos.node.config import peer_settings
 from raftchaos.peer.system_service.settings import complete_settings, config_text
 
 

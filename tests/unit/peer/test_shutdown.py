@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.registry import Node
 from raftchaos.common.errors import Conflict, HostEnvironmentError
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.experiments.state.nodes import Node
-from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.node.data_directory import DataDirectory
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 
 _HANGING_PEER_SCRIPT = """

@@ -21,12 +21,12 @@ from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.process.procfs import read_process
 from raftchaos.faults.reaper.supervisor import reaper_command
-from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.node.data_directory import DataDirectory
 
 _STARTUP_SCRIPT = """
 import sys, time, types
 from pathlib import Path
-from raftchaos.peer.config import peer_settings
+from raftchaos.node.config import peer_settings
 from raftchaos.faults.journal.store import UndoJournal
 
 def run(settings, directory, offered, stop_signals, handover, invocation, usage_lock, eager):
@@ -36,8 +36,8 @@ def run(settings, directory, offered, stop_signals, handover, invocation, usage_
 
 folder = Path(sys.argv[1])
 journal = UndoJournal(folder)
-sys.modules["raftchaos.peer.lifecycle.event_loop"] = types.SimpleNamespace(run=run)
-from raftchaos.peer.lifecycle.start import run_peer
+sys.modules["raftchaos.peer.event_loop"] = types.SimpleNamespace(run=run)
+from raftchaos.peer.start import run_peer
 run_peer(peer_settings({"name": "a", "data-dir": str(folder)}, None))
 """
 """A script that runs only the first steps of a peer's startup, and then waits for them to finish."""

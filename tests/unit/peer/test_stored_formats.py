@@ -20,11 +20,9 @@ import pytest
 
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
-from raftchaos.cluster.restore import prepare_restored_state
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.task_records.task_history import TaskRecord
 from raftchaos.common.errors import DataCorrupt, UnsupportedFormat
 from raftchaos.common.records import checksummed, formats
 from raftchaos.common.records.files import needs_conversion, read_record, write_record
@@ -34,12 +32,14 @@ from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.journal.offline_revert import revert_all
 from raftchaos.faults.process.procfs import ProcessStatus, read_process
 from raftchaos.faults.spec.registry import FAULTS
-from raftchaos.peer.agent.data_directory import DataDirectory
-from raftchaos.peer.config import peer_settings
-from raftchaos.peer.lifecycle.conversion import convert_at_start
-from raftchaos.peer.lifecycle.recovery import force_new_cluster, read_backup
-from raftchaos.peer.lifecycle.upgrade import check_upgrade
+from raftchaos.node.config import peer_settings
+from raftchaos.node.data_directory import DataDirectory
+from raftchaos.peer.conversion.upgrade_check import check_upgrade
+from raftchaos.peer.recovery.earlier_release import convert_at_start
+from raftchaos.peer.recovery.initial_state import prepare_restored_state
+from raftchaos.peer.recovery.offline import force_new_cluster, read_backup
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap, ClusterSpec
+from raftchaos.verdicts.task_records.task_history import TaskRecord
 from tests.stored_schemas import Schema, current_schemas, describe, pinned_schema, unversioned_changes
 from tests.support.earlier_directories import DATA, add_voter, copy_directory
 from tests.support.paths import REPOSITORY_ROOT
@@ -427,7 +427,7 @@ def test_a_directory_whose_log_has_no_migration_is_not_converted(
     folder.chmod(0o700)
     next_format = later(formats.DATA_DIRECTORY)
     monkeypatch.setitem(MIGRATIONS, (next_format.name, next_format.version - 1), lambda data: data)
-    monkeypatch.setattr("raftchaos.peer.lifecycle.upgrade.DATA_DIRECTORY", next_format)
+    monkeypatch.setattr("raftchaos.peer.conversion.upgrade_check.DATA_DIRECTORY", next_format)
     monkeypatch.setattr(commands, "VERSION", commands.VERSION + 1)
     before = (contents(folder / "raft"), (folder / "identity.msgpack").read_bytes())
 

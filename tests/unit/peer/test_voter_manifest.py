@@ -13,7 +13,7 @@ import yaml
 
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.identity.keystore import Keystore
-from raftchaos.peer.agent.data_directory import DataDirectory
+from raftchaos.node.data_directory import DataDirectory
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
 

@@ -9,9 +9,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from raftchaos.probes.metrics.responses import RuleGroups
-from raftchaos.probes.probers.base import ProbePolicy
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     AlertFiring,
     AlertRuleBroken,
     AlertRuleMissing,
@@ -19,6 +17,8 @@ from raftchaos.probes.results.probe_failures import (
     PartialMonitoringResponse,
     ProbeFailure,
 )
+from raftchaos.probes.metrics.responses import RuleGroups
+from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once
 from raftchaos.probes.spec.resolved import ResolvedProbe

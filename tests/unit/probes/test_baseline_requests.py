@@ -11,9 +11,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.probes.load.runner import LoadRunner
-from raftchaos.probes.probers.base import ProbePolicy
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     AmbiguousReadStatus,
     IncompleteBody,
     MediaTypeChanged,
@@ -23,6 +21,8 @@ from raftchaos.probes.results.probe_failures import (
     SequenceFailed,
     UnexpectedStatus,
 )
+from raftchaos.probes.load.runner import LoadRunner
+from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.results.response_shapes import ResponseBaseline
 from raftchaos.probes.results.write_audit import WriteAuditRequest
 from raftchaos.probes.runtime.access import DirectAccess

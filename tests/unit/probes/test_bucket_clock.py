@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.probes.traffic.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketClock
+from raftchaos.measurements.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketClock
 
 NOON = 1_800_000_000
 

@@ -15,13 +15,7 @@ from aiohttp import web
 
 from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.probes.catalog.http import HttpParameters
-from raftchaos.probes.http import session as http_session
-from raftchaos.probes.http.prober import HttpProber
-from raftchaos.probes.load.generator import LoadGenerator, RequestResult
-from raftchaos.probes.load.runner import LoadRunner
-from raftchaos.probes.probers.base import ProbePolicy
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     CaptureFailed,
     LoginFailed,
     NothingToVerify,
@@ -35,6 +29,12 @@ from raftchaos.probes.results.probe_failures import (
     UnexpectedStatus,
     is_rate_limited_login,
 )
+from raftchaos.probes.catalog.http import HttpParameters
+from raftchaos.probes.http import session as http_session
+from raftchaos.probes.http.prober import HttpProber
+from raftchaos.probes.load.generator import LoadGenerator, RequestResult
+from raftchaos.probes.load.runner import LoadRunner
+from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.ipc import LoadAssignment, ProbeResult
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once

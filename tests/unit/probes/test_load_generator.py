@@ -14,10 +14,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from raftchaos.probes.load.generator import LoadGenerator, RequestResult
-from raftchaos.probes.load.runner import LoadRunner
-from raftchaos.probes.probers.base import ProbePolicy
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     AddressForbidden,
     CertificatesUnreadable,
     ConnectFailed,
@@ -29,6 +26,9 @@ from raftchaos.probes.results.probe_failures import (
     TooManyOpenRequests,
     UnexpectedStatus,
 )
+from raftchaos.probes.load.generator import LoadGenerator, RequestResult
+from raftchaos.probes.load.runner import LoadRunner
+from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.ipc import LoadAssignment
 from raftchaos.probes.spec.load_parameters import LoadParameters

@@ -21,12 +21,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from raftchaos.common import limits
-from raftchaos.probes import catalog
-from raftchaos.probes.http import service_client
-from raftchaos.probes.http.service_client import ServiceClient
-from raftchaos.probes.probers import local
-from raftchaos.probes.probers.base import ProbePolicy
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     AddressForbidden,
     ClosedAfterAccept,
     ConnectionBroken,
@@ -56,6 +51,11 @@ from raftchaos.probes.results.probe_failures import (
     UnexpectedStatus,
     UnsupportedProbe,
 )
+from raftchaos.probes import catalog
+from raftchaos.probes.http import service_client
+from raftchaos.probes.http.service_client import ServiceClient
+from raftchaos.probes.probers import local
+from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime import privileged_ops
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.runner import PROBERS, ProbeRunner, create_prober, run_probe_once

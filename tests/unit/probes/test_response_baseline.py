@@ -15,12 +15,7 @@ from multidict import CIMultiDict
 from raftchaos.common import limits
 from raftchaos.common.network.http_client import http_session
 from raftchaos.common.records.record import MAX_INT64, pack, unpack
-from raftchaos.probes.http.response import HttpResponse, read_response
-from raftchaos.probes.http.response_checks import ResponseChecker
-from raftchaos.probes.http.response_shape import shape_of
-from raftchaos.probes.probers.base import ProbeUnavailableError
-from raftchaos.probes.results import response_shapes
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     CompletenessUnknown,
     ErrorInResponse,
     IncompleteBody,
@@ -29,6 +24,11 @@ from raftchaos.probes.results.probe_failures import (
     ResponseFailure,
     UnexpectedStatus,
 )
+from raftchaos.probes.http.response import HttpResponse, read_response
+from raftchaos.probes.http.response_checks import ResponseChecker
+from raftchaos.probes.http.response_shape import shape_of
+from raftchaos.probes.probers.base import ProbeUnavailableError
+from raftchaos.probes.results import response_shapes
 from raftchaos.probes.results.response_shapes import BodyShape, ResponseBaseline, ResponseShape, TaskBaselines
 from raftchaos.probes.spec.http_requests import BodyExpected, ResponseExpected
 

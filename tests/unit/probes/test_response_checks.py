@@ -12,24 +12,7 @@ from multidict import CIMultiDict
 
 from raftchaos.common import limits
 from raftchaos.common.network.address import is_link_local
-from raftchaos.probes.catalog.base import TextExpected
-from raftchaos.probes.catalog.http import HttpExpected
-from raftchaos.probes.catalog.kubernetes import KubernetesExpected, KubernetesParameters
-from raftchaos.probes.catalog.prometheus import PrometheusExpected
-from raftchaos.probes.http.prober import number_at
-from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.http.response_checks import check_latency, check_response
-from raftchaos.probes.metrics.responses import decode_instant
-from raftchaos.probes.probers.base import (
-    PROBE_CHECK_CPU_SECONDS,
-    ProbePolicy,
-    ProbeUnavailableError,
-    call_with_cpu_limit,
-    check_text,
-)
-from raftchaos.probes.probers.kubernetes import KubernetesProber
-from raftchaos.probes.probers.prometheus import check_values, labelled_values
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     BodyPartlySearched,
     CountOutOfRange,
     EmptyQueryResult,
@@ -53,6 +36,23 @@ from raftchaos.probes.results.probe_failures import (
     UnsupportedResultType,
     excerpt,
 )
+from raftchaos.probes.catalog.base import TextExpected
+from raftchaos.probes.catalog.http import HttpExpected
+from raftchaos.probes.catalog.kubernetes import KubernetesExpected, KubernetesParameters
+from raftchaos.probes.catalog.prometheus import PrometheusExpected
+from raftchaos.probes.http.prober import number_at
+from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.http.response_checks import check_latency, check_response
+from raftchaos.probes.metrics.responses import decode_instant
+from raftchaos.probes.probers.base import (
+    PROBE_CHECK_CPU_SECONDS,
+    ProbePolicy,
+    ProbeUnavailableError,
+    call_with_cpu_limit,
+    check_text,
+)
+from raftchaos.probes.probers.kubernetes import KubernetesProber
+from raftchaos.probes.probers.prometheus import check_values, labelled_values
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.spec.http_requests import BodyExpected
 

@@ -13,15 +13,15 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.probes.http.response_checks import ResponseChecker
-from raftchaos.probes.load.runner import LoadRunner
-from raftchaos.probes.probers.base import ProbePolicy
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failures import (
     NewestRecordsMissing,
     NoRecordsListed,
     ProbeFailure,
     RecordsDisappearing,
 )
+from raftchaos.probes.http.response_checks import ResponseChecker
+from raftchaos.probes.load.runner import LoadRunner
+from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.results.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.ipc import LoadAssignment

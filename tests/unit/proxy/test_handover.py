@@ -14,7 +14,7 @@ import pytest
 
 from raftchaos.common.errors import ProxyUnavailable
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.probes.traffic.traffic_bucket import decode_start_time, decode_totals
+from raftchaos.measurements.traffic_bucket import decode_start_time, decode_totals
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.inherited import shut_down_inherited
 from raftchaos.proxy.control.socket_paths import draining_socket_paths

@@ -11,7 +11,7 @@ from collections import Counter
 import pytest
 
 from raftchaos.common import limits
-from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+from raftchaos.measurements.traffic_bucket import TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.matcher import path_of
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator

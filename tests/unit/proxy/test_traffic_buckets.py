@@ -9,9 +9,9 @@ import pytest
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import RELATIVE_ERROR
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.probes.traffic.call_log import MAX_SLOTS, CallSlot
-from raftchaos.probes.traffic.endpoint_names import MAX_ENDPOINT_LENGTH
-from raftchaos.probes.traffic.traffic_bucket import BucketTimings, TrafficBucket
+from raftchaos.measurements.call_log import MAX_SLOTS, CallSlot
+from raftchaos.measurements.endpoint_names import MAX_ENDPOINT_LENGTH
+from raftchaos.measurements.traffic_bucket import BucketTimings, TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.measurement.aggregator import TrafficAggregator

@@ -8,7 +8,7 @@ import socket
 import pytest
 
 from raftchaos.common import limits
-from raftchaos.probes.traffic.traffic_bucket import (
+from raftchaos.measurements.traffic_bucket import (
     PendingRequests,
     RequestTotals,
     StatusCounts,

@@ -14,11 +14,12 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state_machine import commands, results
-from raftchaos.cluster.state_machine.access import ApiToken, JoinToken, NodeIdentity, TrustedAuthority
+from raftchaos.cluster.state import results, run_reasons
+from raftchaos.cluster.state.access import ApiToken, JoinToken, NodeIdentity, TrustedAuthority
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply.tasks import wind_down
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common import limits
 from raftchaos.common.events import EventType
 from raftchaos.common.hints import InspectWith
@@ -27,8 +28,7 @@ from raftchaos.common.schema.names import is_name
 from raftchaos.common.text import clip, join_names
 from raftchaos.experiments.reasons.execution import SubmitterTokenRevoked
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.state import run_reasons
-from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.statuses import TaskStatus
 
 _TOKEN_ID_LENGTH: Final = 16
 _DIGEST_BYTES: Final = 32  # A SHA-256 hash and an Ed25519 public key have this size.

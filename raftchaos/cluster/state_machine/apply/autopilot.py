@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state_machine import commands, results
-from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.autopilot import (
+from raftchaos.cluster.state import results
+from raftchaos.cluster.state.autopilot import (
     MAX_FORMER_NODES,
     MAX_RECORDED_CHANGES,
     ChangeAction,
@@ -14,7 +13,9 @@ from raftchaos.cluster.state_machine.autopilot import (
     FormerNode,
     RecordedChange,
 )
-from raftchaos.cluster.state_machine.results import CommandResult
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common import limits
 
 

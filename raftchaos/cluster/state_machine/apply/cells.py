@@ -8,14 +8,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.state import results
+from raftchaos.cluster.state.cells import MAX_CELLS_BYTES, StoredCell
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state.tasks import Task
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common.records.record import pack
-from raftchaos.experiments.state.cells import MAX_CELLS_BYTES, StoredCell
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
-from raftchaos.experiments.state.statuses import TaskStatus
-from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.statuses import TaskStatus
 
 
 def check_overlap(transaction: Transaction, experiment: ResolvedOrchestration) -> CommandResult | None:

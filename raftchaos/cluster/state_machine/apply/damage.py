@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from raftchaos.cluster.state.damage import MAX_DAMAGE_BYTES, Damage, StoredDamage, short_name
+from raftchaos.cluster.state.probe_assignment import assigned_nodes
+from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common.records.record import pack
-from raftchaos.experiments.state.damage import MAX_DAMAGE_BYTES, Damage, StoredDamage, short_name
-from raftchaos.experiments.state.probe_assignment import assigned_nodes
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
-from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.resolved import ResolvedOrchestration
 
 
 def forget_repaired(transaction: Transaction, experiment: ResolvedOrchestration) -> None:

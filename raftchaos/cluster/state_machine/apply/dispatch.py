@@ -10,7 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.state import results
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply import (
     access,
     autopilot,
@@ -27,8 +30,6 @@ from raftchaos.cluster.state_machine.apply import (
 )
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.cluster.state_machine.commands import Command
-from raftchaos.cluster.state_machine.results import CommandResult
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common.events import Event
 
 __all__ = ["ApplyOutcome", "EntryContext", "apply"]

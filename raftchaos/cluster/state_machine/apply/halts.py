@@ -5,18 +5,18 @@ A *halt* is an emergency stop: every fault is reverted, and no new one starts un
 
 from __future__ import annotations
 
-from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.state import results, run_reasons
+from raftchaos.cluster.state.cluster_state import HaltRecord
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply.tasks import stop_redirects, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.results import CommandResult
-from raftchaos.cluster.state_machine.state import HaltRecord
 from raftchaos.common import limits
 from raftchaos.common.events import EventType
 from raftchaos.common.text import clip
 from raftchaos.experiments.reasons.execution import HaltRequested
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.state import run_reasons
-from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.statuses import TaskStatus
 
 _MAX_LISTED_HALTS = 20  # Command results are cached in the replicated state, so they must stay small.
 

@@ -16,21 +16,21 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.planning import admission
-from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.admission import admission
+from raftchaos.cluster.state import results, run_reasons
+from raftchaos.cluster.state.autopilot import ChangeAction, ChangeReason, FormerNode
+from raftchaos.cluster.state.registry import Node, NodeIncident, NodeStatus, fit_degraded_reasons
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply import autopilot, outbox, reverts, transitions
 from raftchaos.cluster.state_machine.apply.access import admitted_key, forget_identity, pin_key, revoke_directory
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason, FormerNode
-from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common import limits
 from raftchaos.common.events import EventType
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.names import is_label, is_name, is_proxy_name
 from raftchaos.common.text import shorten_message
-from raftchaos.experiments.state import run_reasons
-from raftchaos.experiments.state.nodes import Node, NodeIncident, NodeStatus, fit_degraded_reasons
 
 _MAX_ADDRESS_LENGTH = 300
 _MAX_VERSION_LENGTH = 64

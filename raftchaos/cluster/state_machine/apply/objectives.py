@@ -6,10 +6,9 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.analytics.spec.objective import Objective, PrometheusSource
-from raftchaos.cluster.planning import admission
-from raftchaos.cluster.state_machine import commands, results
-from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.objectives import (
+from raftchaos.cluster.admission import admission
+from raftchaos.cluster.state import results
+from raftchaos.cluster.state.objectives import (
     MAX_CANDIDATES,
     ObjectiveAccess,
     StoredObjective,
@@ -17,7 +16,9 @@ from raftchaos.cluster.state_machine.objectives import (
     catalog_bytes,
     is_live,
 )
-from raftchaos.cluster.state_machine.results import CommandResult
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common import limits
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.schema.names import NAME_RULE, is_name

@@ -15,18 +15,18 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.notices import Notice, NoticeKind
+from raftchaos.cluster.state.registry import Node
+from raftchaos.cluster.state.results import CommandResult, ok
+from raftchaos.cluster.state.unconfirmed import left_behind, node_names
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.cluster.state_machine.commands import NoticesDelivered
-from raftchaos.cluster.state_machine.notices import Notice, NoticeKind
-from raftchaos.cluster.state_machine.results import CommandResult, ok
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.text import clip
-from raftchaos.experiments.results.unconfirmed import left_behind, node_names
-from raftchaos.experiments.state.nodes import Node
 
 
 def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:

@@ -6,18 +6,19 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.state import results
+from raftchaos.cluster.state.progress import Progress
+from raftchaos.cluster.state.redirects import RedirectState
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state.runs import Run, Survival
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply import transitions
 from raftchaos.cluster.state_machine.apply.tasks import stop_redirects
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.cluster.state_machine.truncation import abridge_evaluation, abridge_switch
 from raftchaos.common import limits
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.state.progress import Progress
-from raftchaos.experiments.state.redirects import RedirectState
-from raftchaos.experiments.state.runs import Run, Survival
-from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.statuses import TaskStatus
 
 _RUN_SECONDS: Final = 2.0 * limits.MAX_DEADLINE
 """Longer than any task and its recovery, so that only the cluster or the lease ends a redirect."""

@@ -10,15 +10,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.planning import admission
-from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.admission import admission
+from raftchaos.cluster.state import results
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state.runs import Run, UnrevertedRun
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common import limits
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.text import clip
-from raftchaos.experiments.state.runs import Run, UnrevertedRun
 
 MAX_OLD_DISMISSALS: Final = 20
 """The number of dismissed records that are kept after their tasks have left the history."""

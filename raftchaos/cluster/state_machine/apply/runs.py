@@ -18,23 +18,23 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.planning import admission, blast_radius, capability
-from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.admission import admission, blast_radius, capability
+from raftchaos.cluster.state import results, run_reasons
+from raftchaos.cluster.state.progress import ASSIGNED_MODES, Progress, slot_of, slots
+from raftchaos.cluster.state.registry import Node, NodeStatus
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state.runs import ANY_NODE, Effect, Run
+from raftchaos.cluster.state.tasks import Task
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply import reverts, transitions
 from raftchaos.cluster.state_machine.apply.tasks import stop_runs
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
 from raftchaos.common.events import EventType
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.text import clip, join_names, shorten_message
-from raftchaos.experiments.state import run_reasons
-from raftchaos.experiments.state.nodes import Node, NodeStatus
-from raftchaos.experiments.state.progress import ASSIGNED_MODES, Progress, slot_of, slots
-from raftchaos.experiments.state.runs import ANY_NODE, Effect, Run
-from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
-from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.statuses import CoordinationMode, TaskStatus
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.proxy.results.coverage import MissCause, miss_cause

@@ -12,13 +12,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.planning import admission
-from raftchaos.cluster.state_machine import commands, results
+from raftchaos.cluster.admission import admission
+from raftchaos.cluster.state import results, run_reasons, targeting
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply.access import is_token_valid
 from raftchaos.cluster.state_machine.apply.damage import forget_repaired
 from raftchaos.cluster.state_machine.apply.tasks import submit_task, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.results import CommandResult
 from raftchaos.common import limits
 from raftchaos.common.events import EventType
 from raftchaos.common.hints import InspectWith
@@ -26,9 +27,8 @@ from raftchaos.common.identity.callers import Caller
 from raftchaos.common.text import clip, join_names, shorten_message
 from raftchaos.experiments.reasons.execution import ReplacedBySchedule
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.state import run_reasons, targeting
-from raftchaos.experiments.state.schedules import Firing, Schedule
-from raftchaos.experiments.state.statuses import ConcurrencyPolicy, TaskStatus
+from raftchaos.experiments.schedules import Firing, Schedule
+from raftchaos.experiments.statuses import ConcurrencyPolicy, TaskStatus
 
 MAX_SCHEDULES: Final = 100
 MAX_FREEZES: Final = 100

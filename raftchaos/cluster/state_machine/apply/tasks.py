@@ -15,12 +15,16 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.planning import admission
-from raftchaos.cluster.state_machine import commands, results, task_summary
+from raftchaos.cluster.admission import admission
+from raftchaos.cluster.state import results, run_reasons, task_summary
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.progress import Progress
+from raftchaos.cluster.state.results import CommandResult
+from raftchaos.cluster.state.runs import Run, Survival
+from raftchaos.cluster.state.tasks import HookCall, Task
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply import cells, damage, transitions
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.results import CommandResult
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.cluster.state_machine.truncation import abridge_evaluation, abridge_explanation
 from raftchaos.common import limits
 from raftchaos.common.events import EventType
@@ -28,17 +32,12 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.text import clip, shorten_message
+from raftchaos.experiments.probe_summaries import CountsDuringFaults, StoredProbeSummary
 from raftchaos.experiments.reasons.execution import CancelRequested
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.state import run_reasons
-from raftchaos.experiments.state.evaluation import StoredProbeSummary
-from raftchaos.experiments.state.probe_counts import CountsDuringFaults
-from raftchaos.experiments.state.progress import Progress
-from raftchaos.experiments.state.resolved import HookAt, ResolvedOrchestration
-from raftchaos.experiments.state.runs import Run, Survival
-from raftchaos.experiments.state.schedules import Schedule
-from raftchaos.experiments.state.statuses import TaskStatus
-from raftchaos.experiments.state.tasks import HookCall, Task
+from raftchaos.experiments.resolved import HookAt, ResolvedOrchestration
+from raftchaos.experiments.schedules import Schedule
+from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.faults.results import early_end_reasons
 
 MAX_PAUSED_RUNS: Final = 32

@@ -12,23 +12,23 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from raftchaos.analytics.resources.catalog import Catalog
-from raftchaos.cluster.planning import admission
+from raftchaos.cluster.admission import admission
+from raftchaos.cluster.state.cells import CellKey, StoredCell
+from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
+from raftchaos.cluster.state.damage import DamageKey, StoredDamage
+from raftchaos.cluster.state.notices import Notice
+from raftchaos.cluster.state.objectives import StoredObjective
+from raftchaos.cluster.state.registry import Node
+from raftchaos.cluster.state.runs import Run, UnrevertedRun
+from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine.apply import transitions
-from raftchaos.cluster.state_machine.notices import Notice
-from raftchaos.cluster.state_machine.objectives import StoredObjective
-from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.records.record import to_plain
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.experiments.state.cells import CellKey, StoredCell
-from raftchaos.experiments.state.damage import DamageKey, StoredDamage
-from raftchaos.experiments.state.nodes import Node
-from raftchaos.experiments.state.runs import Run, UnrevertedRun
-from raftchaos.experiments.state.schedules import Freeze, Schedule
-from raftchaos.experiments.state.statuses import TaskStatus
-from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.schedules import Freeze, Schedule
+from raftchaos.experiments.statuses import TaskStatus
 
 
 class EntryContext(Struct, frozen=True):

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from raftchaos.cluster.state.runs import LIVE_RUN_STATUSES
 from raftchaos.cluster.state_machine import commands
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.state.runs import LIVE_RUN_STATUSES
-from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.statuses import TaskStatus
 
 # The causes of transitions.
 SUBMIT = commands.SubmitTask.kind

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.common import limits
-from raftchaos.experiments.state.nodes import NodeStatus
 from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel, Metric
 
 NODE_STATUSES: Final = tuple(str(status) for status in NodeStatus)

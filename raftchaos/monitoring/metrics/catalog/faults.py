@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftchaos.cluster.state.unconfirmed import UnconfirmedStatus
 from raftchaos.common import limits
-from raftchaos.experiments.results.unconfirmed import UnconfirmedStatus
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.monitoring.metrics.catalog.metric import OTHER, Metric
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.cluster.planning.estimate import StepStatus
+from raftchaos.cluster.admission.estimate import StepStatus
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.state.statuses import CoordinationMode, TaskStatus
+from raftchaos.experiments.statuses import CoordinationMode, TaskStatus
 from raftchaos.monitoring.metrics.catalog.metric import OTHER, DynamicLabel, Metric
 
 TASK_STATUSES: Final = tuple(str(status) for status in TaskStatus)

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from raftchaos.measurements.traffic_totals import PROTOCOLS, STATUSES
 from raftchaos.monitoring.metrics.catalog.metric import OTHER, DynamicLabel, Metric
-from raftchaos.probes.traffic.traffic_totals import PROTOCOLS, STATUSES
 
 LATENCY_BUCKETS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0)
 _OPERATION_LABELS: Final = {"proxy": DynamicLabel.PROXY, "operation": DynamicLabel.OPERATIONS}

@@ -15,7 +15,7 @@ import struct
 from functools import cache
 from typing import Final, NamedTuple
 
-from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
+from raftchaos.measurements.operations import OTHER_OPERATIONS
 from raftchaos.proxy.protocols.kafka.codec import (
     ARRAY_LENGTH,
     BYTES,

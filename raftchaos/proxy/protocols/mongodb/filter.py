@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.common import limits
-from raftchaos.probes.traffic.call_units import CallUnit
+from raftchaos.measurements.call_units import CallUnit
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.delay_queue import NEVER

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.common import limits
-from raftchaos.probes.traffic.call_units import CallUnit
+from raftchaos.measurements.call_units import CallUnit
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic

@@ -17,8 +17,8 @@ from collections.abc import Sequence
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.common import limits
-from raftchaos.probes.traffic.call_units import CallUnit
-from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
+from raftchaos.measurements.call_units import CallUnit
+from raftchaos.measurements.operations import OTHER_OPERATIONS
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic

@@ -22,8 +22,8 @@ from typing import ClassVar, Final
 from msgspec import Struct
 
 from raftchaos.common import limits
-from raftchaos.probes.traffic.call_units import CallUnit
-from raftchaos.probes.traffic.operations import OTHER_OPERATIONS
+from raftchaos.measurements.call_units import CallUnit
+from raftchaos.measurements.operations import OTHER_OPERATIONS
 from raftchaos.proxy.calls.tracker import ReplyQueue
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.delay_queue import NEVER

@@ -18,15 +18,8 @@ from msgspec.structs import replace
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.error_text import format_expectation
-from raftchaos.probes.http.captures import CapturedValue
-from raftchaos.probes.http.response import HttpResponse, retry_after_seconds
-from raftchaos.probes.http.response_checks import ResponseChecker
-from raftchaos.probes.http.sequence import ExpectationCheck, generated_values
-from raftchaos.probes.http.service_client import HttpRequest, ServiceClient, ServiceUnreachableError
-from raftchaos.probes.http.session import HttpSession, Iteration
-from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
-from raftchaos.probes.results.probe_failure_text import describe_failure
-from raftchaos.probes.results.probe_failures import (
+from raftchaos.measurements.probe_failure_text import describe_failure
+from raftchaos.measurements.probe_failures import (
     AddressForbidden,
     CaptureFailed,
     CertificatesUnreadable,
@@ -46,6 +39,13 @@ from raftchaos.probes.results.probe_failures import (
     TlsHandshakeFailed,
     UnexpectedStatus,
 )
+from raftchaos.probes.http.captures import CapturedValue
+from raftchaos.probes.http.response import HttpResponse, retry_after_seconds
+from raftchaos.probes.http.response_checks import ResponseChecker
+from raftchaos.probes.http.sequence import ExpectationCheck, generated_values
+from raftchaos.probes.http.service_client import HttpRequest, ServiceClient, ServiceUnreachableError
+from raftchaos.probes.http.session import HttpSession, Iteration
+from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.secret_files import read_secrets_for_url
 from raftchaos.probes.spec.application import ApplicationSpec

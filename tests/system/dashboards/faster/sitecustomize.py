@@ -19,7 +19,7 @@ def accelerate() -> None:
 
     import raftchaos.common.system.clock
     from raftchaos.common.system.clock import SystemClock
-    from raftchaos.probes.traffic.traffic_bucket import TrafficBucket
+    from raftchaos.measurements.traffic_bucket import TrafficBucket
 
     real = SystemClock()
     wall = real.wall()

@@ -22,7 +22,7 @@ from raftchaos.capture.hosts import HostPattern
 from raftchaos.capture.process import ProcessOptions
 from raftchaos.capture.session import Capture
 from raftchaos.capture.untouched import UntouchedReason
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common.errors import Refused, UsageError
 from raftchaos.common.identity.certificates import create_server_certificate
 from raftchaos.common.network.address import parse_address

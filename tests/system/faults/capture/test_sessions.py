@@ -17,10 +17,10 @@ import pytest
 from raftchaos.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.capture.session import Capture
 from raftchaos.capture.untouched import UntouchedReason
-from raftchaos.cluster.client import Client
+from raftchaos.client.api_client import Client
 from raftchaos.common.errors import NotFound
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.peer.local_peer import PeerProcess
+from raftchaos.peer.local.local_peer import PeerProcess
 from raftchaos.testing.chaos import Chaos
 from tests.support.processes.capture_driver import PROGRAM, GreetingServer, ProgramDriver, has_exited
 from tests.support.waiting import until

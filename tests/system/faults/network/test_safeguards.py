@@ -17,12 +17,12 @@ from typing import Any, Final
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.planning.admission import check_environment
+from raftchaos.cluster.admission.admission import check_environment
+from raftchaos.cluster.state.registry import Node
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.identity.certificates import create_server_certificate
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.experiments.state.nodes import Node
 from raftchaos.experiments.validation.loader import parse_submission
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host

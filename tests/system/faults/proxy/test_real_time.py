@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.common.errors import FaultRefused, ProxyUnavailable
-from raftchaos.probes.traffic.traffic_bucket import RequestTotals, decode_totals
+from raftchaos.measurements.traffic_bucket import RequestTotals, decode_totals
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.spec.proxy_spec import FaultSpec

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.experiments.evaluation.fault_coverage import shortfall
+from raftchaos.verdicts.evaluation.fault_coverage import shortfall
 from tests.support.host.stressor_processes import MEBIBYTE
 from tests.support.requirements import require
 

@@ -15,12 +15,12 @@ from typing import Final
 import pytest
 
 from raftchaos.common.errors import Refused
-from raftchaos.experiments.evaluation.fault_coverage import shortfall
 from raftchaos.experiments.reasons.execution import AmountNotReached, TargetPartlyMissed
 from raftchaos.faults.base import NodeContext
 from raftchaos.faults.spec.safeguards import SELF_HARM
 from raftchaos.faults.stress import progress_file
 from raftchaos.proxy.results.coverage import Miss, MissCause
+from raftchaos.verdicts.evaluation.fault_coverage import shortfall
 from tests.support.disk_space import free_bytes
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.stressor_processes import MEBIBYTE, StressorFaultFactory

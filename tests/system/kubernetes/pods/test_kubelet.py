@@ -10,7 +10,7 @@ from typing import Final
 import pytest
 
 from raftchaos.faults.network import netns
-from raftchaos.peer.local_peer import responds_ok
+from raftchaos.peer.local.local_peer import responds_ok
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.control_plane import program
 from tests.support.real_kubernetes.images import ETCD_IMAGE, pack_static_program

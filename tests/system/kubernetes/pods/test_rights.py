@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.peer.kubernetes.account_review import PERMISSION_GROUP
+from raftchaos.node.kubernetes.account_review import PERMISSION_GROUP
 from tests.support.real_kubernetes.api_server import RbacPermission, granted_permissions, used_permissions
 from tests.support.real_kubernetes.pod_cluster import PodCluster
 

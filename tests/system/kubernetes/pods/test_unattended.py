@@ -15,7 +15,7 @@ from raftchaos.common.identity.certificates import create_csr
 from raftchaos.common.identity.keystore import Keystore
 from raftchaos.common.identity.subjects import PEER, Subject
 from raftchaos.common.node_selection import CONTROL_PLANE_LABEL
-from raftchaos.peer.agent.data_directory import read_identity
+from raftchaos.node.data_directory import read_identity
 from tests.support.kubernetes_experiments import apply_partition, run_experiment
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.images import BUSYBOX_IMAGE
@@ -29,10 +29,10 @@ POLL_SECONDS = 3
 CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 JOIN_PROGRAM = """
 import asyncio, pathlib, sys, time
-from raftchaos.cluster.messages.cluster import JoinBody
+from raftchaos.client.messages.cluster import JoinBody
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.identity.service_accounts import PodAccount
-from raftchaos.peer.lifecycle.join import join_with_account
+from raftchaos.node.joining.join import join_with_account
 name, kind, token_file = sys.argv[1:]
 account = PodAccount(PodAccount.of_this_pod().server, pathlib.Path(token_file))
 body = JoinBody(name, "0" * 32, "127.0.0.1:1", "127.0.0.1:2", observer=kind == "observer")

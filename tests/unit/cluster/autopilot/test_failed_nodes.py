@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from raftchaos.cluster.autopilot.failed_nodes import NameClaim, claim_name, judge_rejoin, removal_times
 from raftchaos.cluster.autopilot.members import Departure
-from raftchaos.cluster.messages.autopilot import RejoinOutcome
-from raftchaos.cluster.restore import prepare_restored_state
+from raftchaos.cluster.state import results
+from raftchaos.cluster.state.autopilot import MAX_FORMER_NODES, ChangeAction, ChangeReason, RejoinOutcome
 from raftchaos.cluster.state_machine import commands as c
-from raftchaos.cluster.state_machine import results, snapshot
-from raftchaos.cluster.state_machine.autopilot import MAX_FORMER_NODES, ChangeAction, ChangeReason
+from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
+from raftchaos.peer.recovery.initial_state import prepare_restored_state
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 
 DAY = 24 * 3600

@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 
 from raftchaos.cluster.autopilot.members import MAX_LAG_ENTRIES, Departure, Member, MemberReport, describe_members
 from raftchaos.cluster.autopilot.voters import failure_tolerance, next_voter_change
-from raftchaos.cluster.messages.quorum import Quorum
-from raftchaos.cluster.replicated_log import ReplicaStatus
-from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
+from raftchaos.cluster.state.autopilot import ChangeAction, ChangeReason
+from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.common import limits
-from raftchaos.experiments.state.nodes import Node, NodeStatus
+from raftchaos.raft.quorum import Quorum
+from raftchaos.raft.replicated_log import ReplicaStatus
 
 FAILED: dict[str, Any] = {"is_healthy": False, "has_ca_key": False, "status": NodeStatus.FAILED}
 SILENT: dict[str, Any] = {"is_healthy": False, "has_ca_key": False}

@@ -8,12 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cluster.leases.leader_leases import MAX_RUN_OVERRUN, LeaderLeases, Ping, PingVerdict, WaitingPing
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.registry import Node, NodeStatus
+from raftchaos.cluster.state.runs import Run
 from raftchaos.cluster.state_machine.commands import NodeActive, NodeDegraded, NodeFailed
-from raftchaos.cluster.state_machine.state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.runs import RunId, RunStatus
-from raftchaos.experiments.state.nodes import Node, NodeStatus
-from raftchaos.experiments.state.runs import Run
 
 TERM = 4
 RUN_ID = RunId("task", 1, 0, "n1", 1)

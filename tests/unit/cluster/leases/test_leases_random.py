@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.cluster.leases.leader_leases import LeaderLeases, WaitingPing
 from raftchaos.cluster.leases.node_lease import NodeLease
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.common import limits
 from tests.support.core.lease_simulation import LeaseInvariantError, run_random_schedule
 

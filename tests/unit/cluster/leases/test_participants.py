@@ -7,11 +7,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from raftchaos.cluster.leases.participants import ParticipantCache, participants
-from raftchaos.cluster.state_machine.state import ClusterState
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.registry import Node, NodeStatus
+from raftchaos.cluster.state.tasks import Task
 from raftchaos.common.node_selection import TargetRule
-from raftchaos.experiments.state.nodes import Node, NodeStatus
-from raftchaos.experiments.state.statuses import TaskStatus
-from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedLoad
 from tests.support.core.state_machine_driver import orchestration, probe

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state_machine.truncation import abridge_evaluation, abridge_explanation
 from raftchaos.common import limits
 from raftchaos.common.records.record import pack
@@ -10,8 +11,7 @@ from raftchaos.experiments.reasons.execution import CancelRequested
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
 from raftchaos.experiments.reasons.steady_state import DuringFaults, MultiStepExposure
-from raftchaos.experiments.state.evaluation import Evaluation
-from raftchaos.experiments.state.statuses import ReasonCategory
+from raftchaos.experiments.statuses import ReasonCategory
 
 PROBE = "p" * limits.MAX_NAME_LENGTH
 SMALL = NoResponseInTime(PROBE)

@@ -7,7 +7,6 @@ from typing import Any
 import msgpack
 import pytest
 
-from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.invariants import check
@@ -18,7 +17,8 @@ from raftchaos.common.events import Event, EventType
 from raftchaos.common.identity.callers import CERTIFICATE, SOCKET, TOKEN, Caller
 from raftchaos.common.records.record import to_plain
 from raftchaos.experiments.reasons.execution import SubmitterTokenRevoked
-from raftchaos.experiments.state.schedules import Schedule, ScheduleTiming
+from raftchaos.experiments.schedules import Schedule, ScheduleTiming
+from raftchaos.raft.replicated_log import CommittedEntry
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 FIRST_ID = "1" * 16

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import msgpack
 
-from raftchaos.cluster.messages.access import AuditCaller, AuditLine, AuditOutcome
-from raftchaos.cluster.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine import commands as c
-from raftchaos.cluster.state_machine.audit import summarize_command
+from raftchaos.cluster.state_machine.audit import AuditCaller, AuditLine, AuditOutcome, summarize_command
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.identity.callers import Caller
 from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.raft.replicated_log import CommittedEntry
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 OPS = Caller("ops", "admin", "", "socket")

@@ -5,17 +5,17 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.replicated_log import CommittedEntry
-from raftchaos.cluster.restore import prepare_restored_state
+from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.backup import Backup, decode, encode
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.state_machine.task_summary import decode_summary
 from raftchaos.common.errors import UnsupportedFormat
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.experiments.reasons.execution import RestoredFromBackup
-from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.peer.recovery.initial_state import prepare_restored_state
+from raftchaos.raft.replicated_log import CommittedEntry
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 SAVED = Backup("cluster", "n1", "0.1.0", 7, START_MS, b"state")

@@ -4,21 +4,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.restore import prepare_restored_state
+from raftchaos.cluster.state.cells import MAX_CELLS_BYTES, CellHistory, CellResult, StoredCell
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.apply.cells import note_finished_task
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.common.records.record import pack
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.state.cells import (
-    MAX_CELL_TEXT_LENGTH,
-    MAX_CELLS_BYTES,
-    CellDefinition,
-    CellHistory,
-    CellResult,
-    StoredCell,
-)
+from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH, CellDefinition
+from raftchaos.peer.recovery.initial_state import prepare_restored_state
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 

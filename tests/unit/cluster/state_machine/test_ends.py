@@ -5,13 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.planning import admission
+from raftchaos.cluster.admission import admission
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.apply.tasks import MAX_PAUSED_RUNS
 from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.evaluation.samples import ClientTrafficSource
 from raftchaos.experiments.reasons.execution import (
     CancelRequested,
     DeadlinePassed,
@@ -21,8 +20,9 @@ from raftchaos.experiments.reasons.execution import (
     StepIncomplete,
 )
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.state.schedules import Freeze
-from raftchaos.experiments.state.statuses import ReasonCategory
+from raftchaos.experiments.schedules import Freeze
+from raftchaos.experiments.statuses import ReasonCategory
+from raftchaos.verdicts.evaluation.samples import ClientTrafficSource
 from tests.support.core.assertions import active_run, assert_refused
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,

@@ -5,10 +5,10 @@ A node obeys a halt before the halt is committed. The task must end as halted ne
 
 from __future__ import annotations
 
-from raftchaos.cluster.planning.planner import HALT_COMMIT_TIMEOUT
+from raftchaos.cluster.state import run_reasons
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.experiments.reasons.execution import StepFailed
-from raftchaos.experiments.state import run_reasons
+from raftchaos.leader.planning.planner import HALT_COMMIT_TIMEOUT
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.reasons import assert_reason
 

@@ -14,20 +14,20 @@ import msgpack
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.event_text import with_reason_text
-from raftchaos.cluster.replicated_log import CommittedEntry, StateMachine
+from raftchaos.cluster.state.dedup import MAX_DEDUP_BYTES, ResultCache
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.apply import dispatch as apply_module
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.dedup import MAX_DEDUP_BYTES, ResultCache
 from raftchaos.cluster.state_machine.events import EventLog
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.node_selection import TargetRule
-from raftchaos.experiments.reasons.sentences import describe_explanation
+from raftchaos.raft.replicated_log import CommittedEntry, StateMachine
+from raftchaos.verdicts.wording.event_text import with_reason_text
+from raftchaos.verdicts.wording.sentences import describe_explanation
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
@@ -338,9 +338,9 @@ def test_an_exception_in_a_subscriber_is_recorded_and_does_not_affect_the_others
 
 _REPLAY = """
 import sys
-from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.raft.replicated_log import CommittedEntry
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.planning.planner import plan
+from raftchaos.leader.planning.planner import plan
 from raftchaos.cluster.state_machine.commands import encode
 import hashlib, msgpack
 machine = ReplicatedState()

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
+from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.apply.dispatch import HANDLERS
 from raftchaos.common import limits
 from raftchaos.common.runs import RunStatus
-from raftchaos.experiments.state.nodes import NodeStatus
 from tests.support.core.assertions import active_run, assert_refused, new_node_fields
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 

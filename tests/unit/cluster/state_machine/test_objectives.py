@@ -10,18 +10,18 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.resources.catalog import Catalog, ResourceEntry
 from raftchaos.analytics.spec.objective import PrometheusSource, RecordedSource
-from raftchaos.cluster.planning import admission
-from raftchaos.cluster.replicated_log import CommittedEntry
-from raftchaos.cluster.restore import prepare_restored_state
+from raftchaos.cluster.admission import admission
+from raftchaos.cluster.state.dedup import ResultCache
+from raftchaos.cluster.state.objectives import MAX_CANDIDATES, ObjectiveAccess, StoredObjective
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.audit import summarize_command
-from raftchaos.cluster.state_machine.dedup import ResultCache
 from raftchaos.cluster.state_machine.invariants import check
-from raftchaos.cluster.state_machine.objectives import MAX_CANDIDATES, ObjectiveAccess, StoredObjective
 from raftchaos.common import limits
 from raftchaos.common.identity.callers import SOCKET, TOKEN, Caller
 from raftchaos.common.records.record import MAX_INT64, pack
+from raftchaos.peer.recovery.initial_state import prepare_restored_state
+from raftchaos.raft.replicated_log import CommittedEntry
 from tests.support.core.state_machine_driver import StateMachineDriver
 from tests.support.sample_objectives import objective
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.restore import prepare_restored_state
+from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.state_machine.notices import Notice
 from raftchaos.common import limits
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
-from raftchaos.experiments.state.statuses import ReasonCategory
+from raftchaos.experiments.statuses import ReasonCategory
+from raftchaos.peer.recovery.initial_state import prepare_restored_state
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, finish_command, orchestration
 
 

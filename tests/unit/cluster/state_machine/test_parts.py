@@ -9,24 +9,30 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from raftchaos.cluster.planning import admission, capability
-from raftchaos.cluster.planning.modes import OFFER_TIMEOUT, is_offer_expired
-from raftchaos.cluster.planning.summarizing import fit_summary, full_summary
+from raftchaos.api.task_views import find_task
+from raftchaos.cluster.admission import admission, capability
+from raftchaos.cluster.state import targeting, task_summary
+from raftchaos.cluster.state.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
+from raftchaos.cluster.state.cells import MAX_CELLS_BYTES
+from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
+from raftchaos.cluster.state.damage import MAX_DAMAGE_BYTES
+from raftchaos.cluster.state.dedup import ResultCache
+from raftchaos.cluster.state.evaluation import Evaluation
+from raftchaos.cluster.state.notices import Notice
+from raftchaos.cluster.state.progress import Progress, SlotState, slot_state, slots
+from raftchaos.cluster.state.registry import Node, NodeStatus
+from raftchaos.cluster.state.runs import LIVE_RUN_STATUSES, Run
+from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine import commands as c
-from raftchaos.cluster.state_machine import invariants, snapshot, task_summary
-from raftchaos.cluster.state_machine.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
+from raftchaos.cluster.state_machine import invariants, snapshot
 from raftchaos.cluster.state_machine.apply import transitions
 from raftchaos.cluster.state_machine.backup import MAX_SNAPSHOT_BYTES
-from raftchaos.cluster.state_machine.dedup import ResultCache
-from raftchaos.cluster.state_machine.notices import Notice
-from raftchaos.cluster.state_machine.state import ClusterState, HaltRecord
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.evaluation.verdict import Conclusion, conclude, step_failure
 from raftchaos.experiments.reasons.execution import (
     CancelRequested,
     ContinuedWithoutNodes,
@@ -36,21 +42,15 @@ from raftchaos.experiments.reasons.execution import (
 )
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import MultiStepExposure, NotCheckedDuringFaults
-from raftchaos.experiments.state import targeting
-from raftchaos.experiments.state.cells import MAX_CELLS_BYTES
-from raftchaos.experiments.state.damage import MAX_DAMAGE_BYTES
-from raftchaos.experiments.state.evaluation import Evaluation
-from raftchaos.experiments.state.nodes import Node, NodeStatus
-from raftchaos.experiments.state.progress import Progress, SlotState, slot_state, slots
-from raftchaos.experiments.state.resolved import SafetyLimits
-from raftchaos.experiments.state.runs import LIVE_RUN_STATUSES, Run
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, ReasonCategory, TaskStatus
-from raftchaos.experiments.state.tasks import Task
+from raftchaos.experiments.resolved import SafetyLimits
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES, ReasonCategory, TaskStatus
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedFault
-from raftchaos.peer.api.task_views import find_task
+from raftchaos.leader.planning.modes import OFFER_TIMEOUT, is_offer_expired
+from raftchaos.leader.planning.summarizing import fit_summary, full_summary
 from raftchaos.probes.spec.resolved import ResolvedProbe
+from raftchaos.verdicts.evaluation.verdict import Conclusion, conclude, step_failure
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 
 

@@ -20,33 +20,33 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition,
 from msgspec.structs import replace
 
 from raftchaos.analytics.resources.catalog import Catalog
-from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state.autopilot import ChangeAction, ChangeReason
+from raftchaos.cluster.state.cells import CellHistory
+from raftchaos.cluster.state.damage import Damage
+from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation
+from raftchaos.cluster.state.objectives import ObjectiveAccess
+from raftchaos.cluster.state.redirects import SwitchOutcome
+from raftchaos.cluster.state.registry import NodeStatus
+from raftchaos.cluster.state.runs import Survival
+from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.cluster.state_machine import commands as c
-from raftchaos.cluster.state_machine.autopilot import ChangeAction, ChangeReason
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.cluster.state_machine.objectives import ObjectiveAccess
-from raftchaos.cluster.state_machine.task_summary import FinishedTask
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import pack, to_plain
 from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.probe_summaries import CountsDuringFaults
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
-from raftchaos.experiments.state.cells import CellHistory
-from raftchaos.experiments.state.damage import Damage
-from raftchaos.experiments.state.evaluation import BreachLocation, Evaluation
-from raftchaos.experiments.state.nodes import NodeStatus
-from raftchaos.experiments.state.probe_counts import CountsDuringFaults
-from raftchaos.experiments.state.redirects import SwitchOutcome
-from raftchaos.experiments.state.resolved import HookAt, OnNoTargets, ResolvedHook, ResolvedRollout, SafetyLimits
-from raftchaos.experiments.state.runs import Survival
-from raftchaos.experiments.state.schedules import Freeze, Schedule
-from raftchaos.experiments.state.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.experiments.resolved import HookAt, OnNoTargets, ResolvedHook, ResolvedRollout, SafetyLimits
+from raftchaos.experiments.schedules import Freeze, Schedule
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import Pod
-from raftchaos.probes.results.probe_failures import ProbeFailure
+from raftchaos.measurements.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
+from raftchaos.raft.replicated_log import CommittedEntry
 from tests.support.core.state_machine_driver import (
     START_MS,
     StateMachineDriver,

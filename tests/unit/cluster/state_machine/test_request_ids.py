@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.cluster.state_machine.dedup import RequestIdGenerator, submission_request_id
+from raftchaos.cluster.state.dedup import RequestIdGenerator, submission_request_id
 
 
 def test_ids_are_unique_across_peers_and_incarnations() -> None:

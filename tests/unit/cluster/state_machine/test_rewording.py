@@ -8,13 +8,13 @@ import sys
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.state import run_reasons
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.text import clip, shorten_message
-from raftchaos.experiments.state import run_reasons
-from raftchaos.experiments.state.resolved import HookAt, OnNoTargets, ResolvedHook
-from raftchaos.experiments.state.schedules import Schedule, ScheduleTiming
+from raftchaos.experiments.resolved import HookAt, OnNoTargets, ResolvedHook
+from raftchaos.experiments.schedules import Schedule, ScheduleTiming
 from raftchaos.faults.results import early_end_reasons
 from tests.support.core import reworded_release
 from tests.support.core.state_machine_driver import PROBE_FAILED, StateMachineDriver, orchestration, probe

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from raftchaos.cluster.planning import admission
+from raftchaos.cluster.admission import admission
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import pack
 from raftchaos.experiments.reasons.execution import FaultNotReverted
-from raftchaos.experiments.results.obstacle_text import run_reason_text
-from raftchaos.experiments.state.resolved import SafetyLimits
+from raftchaos.experiments.resolved import SafetyLimits
 from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.verdicts.wording.obstacle_text import run_reason_text
 from tests.support.core.assertions import active_run, assert_refused
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.core_tasks import plan_first_run, start_run

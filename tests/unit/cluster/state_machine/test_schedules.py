@@ -7,8 +7,8 @@ from typing import Any
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.apply.schedules import MAX_FREEZES
 from raftchaos.cluster.state_machine.snapshot import unpack
-from raftchaos.experiments.state.schedules import Freeze, Schedule, ScheduleTiming
-from raftchaos.experiments.state.statuses import ConcurrencyPolicy, TaskStatus
+from raftchaos.experiments.schedules import Freeze, Schedule, ScheduleTiming
+from raftchaos.experiments.statuses import ConcurrencyPolicy, TaskStatus
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, finish_command, orchestration
 

@@ -5,21 +5,21 @@ from __future__ import annotations
 import msgpack
 import pytest
 
-from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state.probe_assignment import assigned_nodes
+from raftchaos.cluster.state.task_summary import hash_task_id
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.backup import MAX_SNAPSHOT_BYTES
-from raftchaos.cluster.state_machine.task_summary import hash_task_id
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import to_plain
 from raftchaos.experiments.reasons.execution import NoNodeMatched
+from raftchaos.experiments.resolved import OnNoTargets, SafetyLimits
+from raftchaos.experiments.schedules import Schedule, ScheduleTiming
 from raftchaos.experiments.spec.templates import TEMPLATES
-from raftchaos.experiments.state.probe_assignment import assigned_nodes
-from raftchaos.experiments.state.resolved import OnNoTargets, SafetyLimits
-from raftchaos.experiments.state.schedules import Schedule, ScheduleTiming
 from raftchaos.experiments.validation.loader import load_documents, parse_submission
 from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.probes.spec.resolved import SourcePolicy
+from raftchaos.raft.replicated_log import CommittedEntry
 from tests.support.core.assertions import active_run, assert_refused, new_node_fields
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 

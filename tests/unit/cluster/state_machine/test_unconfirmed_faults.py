@@ -6,14 +6,14 @@ from collections.abc import Callable
 
 import pytest
 
-from raftchaos.cluster.planning.blast_radius import runs_in_blast_radius
-from raftchaos.cluster.restore import prepare_restored_state
+from raftchaos.cluster.admission.blast_radius import runs_in_blast_radius
+from raftchaos.cluster.state.unconfirmed import UnconfirmedStatus
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.apply.reverts import MAX_OLD_DISMISSALS
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
-from raftchaos.experiments.results.unconfirmed import UnconfirmedStatus
+from raftchaos.peer.recovery.initial_state import prepare_restored_state
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 RUN = "t/1/0/n1/1"

@@ -14,7 +14,7 @@ from raftchaos.common.records.record import pack
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.execution import CancelRequested
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.state.statuses import TaskStatus
+from raftchaos.experiments.statuses import TaskStatus
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import StateMachineDriver, finish_command, orchestration
 

@@ -8,12 +8,12 @@ from typing import ClassVar
 import msgpack
 import pytest
 
-from raftchaos.cluster.replicated_log import CommittedEntry
+from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import version_gate
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import Refused, UsageError
-from raftchaos.experiments.state.nodes import Node
+from raftchaos.raft.replicated_log import CommittedEntry
 
 
 class NoteNode(c.Command, frozen=True):

@@ -21,7 +21,7 @@ from raftchaos.common.system.logs import MAX_BUFFERED_LOG_LINES
 
 
 def record(message: str = "hello %s", *args: object, exc_info: object = None) -> logging.LogRecord:
-    log_record = logging.LogRecord("raftchaos.peer.agent", logging.WARNING, "", 0, message, args or ("you",), exc_info)  # type: ignore[arg-type]
+    log_record = logging.LogRecord("raftchaos.node.agent", logging.WARNING, "", 0, message, args or ("you",), exc_info)  # type: ignore[arg-type]
     log_record.created = 1_700_000_000.0625
     log_record.msecs = 62.0
     return log_record
@@ -32,7 +32,7 @@ def test_a_json_line_has_the_time_the_source_and_the_message() -> None:
     assert json.loads(line) == {
         "time": "2023-11-14T22:13:20.062Z",
         "level": "warning",
-        "logger": "raftchaos.peer.agent",
+        "logger": "raftchaos.node.agent",
         "node": "node-1",
         "component": "main",
         "message": "hello you",
@@ -72,7 +72,7 @@ def test_the_console_format_escapes_newlines_and_control_characters() -> None:
 def test_the_console_format_names_the_run_once() -> None:
     console = logs.ConsoleFormatter()
     with logs.log_context(task="t", run="t/1/0/n/1"):
-        assert console.format(record()).endswith("WARNING raftchaos.peer.agent: hello you [t/1/0/n/1]")
+        assert console.format(record()).endswith("WARNING raftchaos.node.agent: hello you [t/1/0/n/1]")
         assert console.format(record("reverted run=%s", "t/1/0/n/1")).count("t/1/0/n/1") == 1
 
 

@@ -17,9 +17,9 @@ from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import from_plain, pack, to_plain, unpack
 from raftchaos.common.schema import syntax, yaml_loader
 from raftchaos.common.schema.errors import Problems
+from raftchaos.experiments.resolved import OnNoTargets, ResolvedOrchestration, SafetyLimits, seed_of_name
 from raftchaos.experiments.spec.documents import ChaosOrchestration, ChaosScenario
-from raftchaos.experiments.state.resolved import OnNoTargets, ResolvedOrchestration, SafetyLimits, seed_of_name
-from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.experiments.statuses import CoordinationMode
 from raftchaos.experiments.validation.document import referenced_documents
 from raftchaos.experiments.validation.loader import load_documents, load_files, parse_submission, resolve
 from tests.support.documents import MINIMAL_DOCUMENT, resolve_experiment

@@ -11,12 +11,12 @@ import yaml
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.schema.json_schema import schema_of
-from raftchaos.experiments.results.redaction import redact_experiment
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.spec.steady_state import Probe
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import load_documents, resolve
 from raftchaos.probes.catalog import PROBES, probe_type
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
+from raftchaos.verdicts.results.redaction import redact_experiment
 
 URL = {"url": "http://shop"}
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.common.errors import InvalidDocument
-from raftchaos.experiments.results.redaction import hide_hook_paths
+from raftchaos.experiments.secrets import without_secrets
 from raftchaos.experiments.spec.variables import VariableOverrides
-from raftchaos.experiments.state.secrets import without_secrets
 from raftchaos.experiments.validation.loader import load_files, parse_submission
+from raftchaos.verdicts.results.redaction import hide_hook_paths
 from tests.support.documents import MINIMAL_DOCUMENT
 
 TOKEN = "Zq8pLk2vXw9R"

@@ -16,10 +16,10 @@ from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
 from raftchaos.experiments.spec.documents import DOCUMENT_KINDS
 from raftchaos.experiments.spec.templates import TEMPLATES
-from raftchaos.experiments.state.statuses import CoordinationMode
+from raftchaos.experiments.statuses import CoordinationMode
 from raftchaos.experiments.validation.loader import load_documents, resolve
 from raftchaos.faults.spec.registry import FAULTS
-from raftchaos.peer.agent.agent import REVERT_SLACK
+from raftchaos.node.agent.agent import REVERT_SLACK
 from tests.support.documents import MINIMAL_DOCUMENT, resolve_experiment
 
 EXAMPLES = Path(__file__).parents[4] / "examples"

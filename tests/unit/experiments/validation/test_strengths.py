@@ -9,7 +9,7 @@ import pytest
 
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.records.record import unpack
-from raftchaos.experiments.state.resolved import ResolvedOrchestration
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import load_documents, resolve
 from raftchaos.faults.spec.resolved import StepStage
 

@@ -9,7 +9,7 @@ import pytest
 from raftchaos.common.errors import InvalidDocument, RaftchaosError
 from raftchaos.common.network.address import is_host
 from raftchaos.experiments.validation.loader import load_documents
-from raftchaos.peer.config import read_config
+from raftchaos.node.config import read_config
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from raftchaos.cluster.client import Client, Credentials
+from raftchaos.client.api_client import Client
+from raftchaos.client.endpoints import Credentials
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import HostEnvironmentError, NoQuorum

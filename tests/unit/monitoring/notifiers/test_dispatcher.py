@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from raftchaos.cluster.state.dedup import RequestIdGenerator
 from raftchaos.cluster.state_machine.commands import Command, Halt, NoticesDelivered, RegisterNode, decode, encode
-from raftchaos.cluster.state_machine.dedup import RequestIdGenerator
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock

@@ -16,7 +16,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.cluster.state_machine.notices import Notice
+from raftchaos.cluster.state.notices import Notice
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.common.subprocesses.ports import free_port
@@ -24,11 +24,11 @@ from raftchaos.common.system import threads
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
-from raftchaos.experiments.reasons.sentences import describe_explanation
-from raftchaos.experiments.state.statuses import ReasonCategory
+from raftchaos.experiments.statuses import ReasonCategory
 from raftchaos.monitoring.notifiers.config import SLACK, WEBHOOK, NotifierSettings
 from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
 from raftchaos.monitoring.notifiers.payloads import webhook_body
+from raftchaos.verdicts.wording.sentences import describe_explanation
 from tests.support.services.notification_receiver import NotificationReceiver, run_probe, secret_file
 from tests.support.tls.server_certificates import write_certificate
 

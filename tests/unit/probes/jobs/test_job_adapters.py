@@ -12,14 +12,14 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer as HttpServer
 
+from raftchaos.measurements import probe_failures
+from raftchaos.measurements.probe_failures import JobLedgerFailure, JobRefused, ResponseTimeout
 from raftchaos.probes.jobs.commands import Command, user_command
 from raftchaos.probes.jobs.completions import CommandReader, FileReader, UrlReader
 from raftchaos.probes.jobs.errors import JobLedgerError
 from raftchaos.probes.jobs.producer import CommandProducer
 from raftchaos.probes.jobs.tracker import JobTracker
-from raftchaos.probes.results import probe_failures
 from raftchaos.probes.results.job_ledger import JobLedger
-from raftchaos.probes.results.probe_failures import JobLedgerFailure, JobRefused, ResponseTimeout
 from tests.support.waiting import until
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec import structs
 
-from raftchaos.cli.scan_files import read_accepted, write_accepted
+from raftchaos.cli.scan.files import read_accepted, write_accepted
 from raftchaos.proxy.results.calls import (
     Assignment,
     Call,

@@ -1,0 +1,1 @@
+"""The options, questions and notes of `raftchaos init`. `raftchaos.onboarding` decides what it writes."""

@@ -1,0 +1,97 @@
+"""The options with which `raftchaos init` scans flows: those of the user, and those from an OpenAPI document.
+
+An experiment cannot run a flow, and does not know a document's login. So unless the user names requests, the
+experiments probe reads that the scan has sent, and that turn out to work by themselves.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from raftchaos.common.errors import UsageError
+from raftchaos.onboarding.application import ApplicationInput, draft_application
+from raftchaos.onboarding.credentials import command_has_credential
+from raftchaos.onboarding.http_request import HttpRequest
+
+if TYPE_CHECKING:
+    from raftchaos.onboarding.application import ApplicationDraft
+    from raftchaos.onboarding.experiments import HealthCriteria
+    from raftchaos.scan.results.scan_result import ScanResult
+
+_FIXED_READ: Final = re.compile(r"GET (/[\w./-]*)")
+"""The name of a read whose path has no variable."""
+
+
+class FlowOptions(NamedTuple):
+    """The options that name flows. They mean the same as for `raftchaos scan`."""
+
+    flows: tuple[str, ...] = ()
+    openapi: str | None = None
+    user: str | None = None
+    allow_writes: bool = False
+    included: tuple[str, ...] = ()
+    excluded: tuple[str, ...] = ()
+
+    def validate(self) -> None:
+        """Raise `UsageError` unless the options fit together, and can be saved in a file that is committed."""
+        if self.openapi is None and (self.allow_writes or self.included or self.excluded):
+            raise UsageError("--allow-writes, --include and --exclude apply only to --openapi")
+        if any(command_has_credential([flow]) for flow in self.flows):
+            hint = "let it read that from the environment, as in --flow './checkout.sh --token $TOKEN'"
+            raise UsageError("--flow seems to contain a credential, so it cannot be saved", hint=hint)
+        if self.openapi is not None and command_has_credential([self.openapi]):
+            hint = "download the document, and name the file"
+            raise UsageError("--openapi seems to contain a credential, so it cannot be saved", hint=hint)
+
+    def applied_to(self, saved: Mapping[str, object]) -> dict[str, object]:
+        """Return saved settings with these options. Only exclusions outlast the document for which they were given."""
+        settings = dict(saved)
+        if self.openapi is not None:
+            for key in ("user", "allow-writes", "include"):
+                settings.pop(key, None)
+        typed = {
+            "flow": list(self.flows),
+            "openapi": self.openapi,
+            "user": self.user,
+            "allow-writes": self.allow_writes,
+            "include": list(self.included),
+            "exclude": list(self.excluded),
+        }
+        return settings | {key: value for key, value in typed.items() if value}
+
+
+def names_flows(settings: Mapping[str, object]) -> bool:
+    """Return whether the settings of a scan have flows, so that it needs no other requests."""
+    return bool(settings.get("flow") or settings.get("openapi"))
+
+
+def dependencies_of(result: ScanResult, names: Collection[str]) -> set[str]:
+    """Return the dependencies that the requests with these names call without faults."""
+    return {call.dependency for request in result.requests if request.name in names for call in request.calls}
+
+
+def fixed_reads(result: ScanResult) -> list[str]:
+    """Return the names of the scanned reads that call a dependency, and whose path is always the same."""
+    reads = (request for request in result.requests if request.calls and not request.writes)
+    return [request.name for request in reads if _FIXED_READ.fullmatch(request.name)]
+
+
+async def draft_from_reads(
+    name: str, origin: str, result: ScanResult, criteria: HealthCriteria
+) -> ApplicationDraft | None:
+    """Return an application with a read for each dependency that has one which works without a login, or else None."""
+    requests = []
+    covered: set[str] = set()
+    for read in fixed_reads(result):
+        dependencies = dependencies_of(result, [read])
+        if dependencies <= covered:
+            continue
+        request = HttpRequest(origin + read.removeprefix("GET "))
+        (trial,) = (await draft_application(name, ApplicationInput([request]), criteria)).trials
+        shows_login = trial.visit is not None and trial.visit.destination.html.login_form is not None
+        if trial.is_good and trial.request.url == request.url and not shows_login:
+            requests.append(request)
+            covered |= dependencies
+    return await draft_application(name, ApplicationInput(requests), criteria) if requests else None

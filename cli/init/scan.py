@@ -1,0 +1,174 @@
+"""The part of `raftchaos init` that runs and scans the user's service.
+
+The service is started twice. The first time, `init` tries its login and its requests in order to write the Application
+document. The scan then starts it under capture, because it must see each connection from the beginning.
+If there are only flows, the scan comes first, because it finds the requests.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import click
+
+from raftchaos.capture.compose.options import ComposeOptions
+from raftchaos.cli.compose_options import compose_settings
+from raftchaos.cli.init.flows import FlowOptions
+from raftchaos.cli.scan.config import COMMAND_KEY, DEFAULT_CONFIG, read_settings
+from raftchaos.cli.scan.run import print_scan_notes, run_scan
+from raftchaos.cli.views.output import as_yaml, print_note, sanitize, show
+from raftchaos.onboarding.credentials import command_has_credential
+from raftchaos.scan.model.criticality import Criticality
+from raftchaos.scan.results.scan_result import ReportWithResult, ScanResult
+
+if TYPE_CHECKING:
+    from raftchaos.cli.views.scan_findings import FindingsView
+    from raftchaos.scan.workflow.scan import Scan
+
+_CONFIG_HEADER: Final = """\
+# `raftchaos scan` repeats this scan. Add any of its options, as in `skip-check: [isolation]` or `allow-writes: true`.
+# Paths are relative to the folder in which you run it.
+"""
+_CRITICALITIES_WITH_TRAFFIC: Final = (Criticality.REQUIRED, Criticality.OPTIONAL, Criticality.DEGRADED)
+
+
+class ScanOptions(NamedTuple):
+    """The options of `raftchaos init` that concern the scan. They mean the same as for `raftchaos scan`."""
+
+    program: tuple[str, ...]
+    hosts: tuple[str, ...]
+    timeout: float
+    start_timeout: float | None
+    compose: ComposeOptions | None = None
+    allowed_traffic: tuple[str, ...] = ()
+    flow_options: FlowOptions = FlowOptions()
+
+    @property
+    def starts_service(self) -> bool:
+        """Whether raftchaos starts the service, so that the scan finds its dependencies."""
+        return bool(self.program or self.compose)
+
+    @property
+    def engine_arguments(self) -> list[str]:
+        """The option that names a Docker engine. A file could name someone else's, so it is never saved."""
+        return ["--docker-host", self.compose.docker_host] if self.compose and self.compose.docker_host else []
+
+    @property
+    def has_secret_command(self) -> bool:
+        """Whether the command seems to contain a credential. It is then neither saved nor printed."""
+        return command_has_credential(self.program)
+
+    @property
+    def printable_command(self) -> tuple[str, ...]:
+        """The command, or a placeholder for it."""
+        return ("COMMAND",) if self.has_secret_command else self.program
+
+
+@contextlib.contextmanager
+def service_running(origin: str, options: ScanOptions) -> Iterator[None]:
+    """Run the service for the duration of a block that may prompt. `running_service` lists the errors."""
+    from raftchaos.scan.inputs.plan import START_TIMEOUT_SECONDS
+    from raftchaos.scan.workloads.http.service import running_compose_service, running_service
+
+    if not options.starts_service:  # The user runs the service.
+        yield
+        return
+    print_note(sanitize(f"Starting the service, and waiting for {origin}."))
+    timeout = options.start_timeout or START_TIMEOUT_SECONDS
+    if options.compose is None:
+        service = running_service(options.program, origin, timeout)
+    else:
+        service = running_compose_service(options.compose, origin, timeout)
+    resources = contextlib.AsyncExitStack()
+    with asyncio.Runner() as runner:
+        try:
+            runner.run(resources.enter_async_context(service))
+            yield
+        finally:
+            runner.run(resources.aclose())
+
+
+def merged_settings(file: Path, options: ScanOptions) -> dict[str, object]:
+    """Return the settings in `file`, if that exists, with the flows that the options name."""
+    return options.flow_options.applied_to(read_settings(file) if file.exists() else {})
+
+
+def config_text(file: Path, application_file: Path | None, options: ScanOptions) -> str:
+    """Return the saved settings of the scan as YAML. Those in an existing `file` stay, unless options replace them."""
+    settings = {"timeout": f"{options.timeout:g}s", **merged_settings(file, options)}
+    if application_file is None:
+        settings.pop("application", None)
+    else:
+        settings["application"] = str(application_file)
+    if _is_typed("timeout"):
+        settings["timeout"] = f"{options.timeout:g}s"
+    if options.start_timeout is not None:
+        settings["start-timeout"] = f"{options.start_timeout:g}s"
+    if options.hosts:
+        settings["allow-host"] = list(options.hosts)
+    if options.allowed_traffic:
+        settings["allow-traffic"] = list(options.allowed_traffic)
+    for key, value in compose_settings(options.compose).items():
+        settings.pop(key, None)
+        if value:
+            settings[key] = value
+    if options.compose is not None:
+        settings.pop(COMMAND_KEY, None)
+    if options.program and not options.has_secret_command:
+        settings[COMMAND_KEY] = list(options.program)
+    return _CONFIG_HEADER + as_yaml([settings])
+
+
+def run_saved_scan(
+    config_file: Path, options: ScanOptions, password: str | None, output: str, findings: FindingsView
+) -> tuple[ReportWithResult, str]:
+    """Run the saved scan, and return its report and the service's origin. Print the report only if interrupted."""
+    from raftchaos.cli.commands.scan import plan_from_arguments
+    from raftchaos.cli.scan.files import keep_details
+    from raftchaos.cli.views.scan import scan_parts
+    from raftchaos.scan.wording.summary import with_result
+
+    def show_partial_result(scan: Scan, result: ScanResult) -> None:
+        report = with_result(scan.report(), result)
+        print_scan_notes(scan)
+        details = keep_details(report) if output == "table" else None
+        show(output, {"scan": report}, *scan_parts(report, findings, details))
+
+    arguments = ["--config", str(config_file), *options.engine_arguments, "--", *options.program]
+    plan = plan_from_arguments(arguments, password)
+    scan, result = run_scan(plan, output, findings, show_partial_result)
+    assert result is not None, "only a dry run has no result"
+    print_scan_notes(scan)
+    return with_result(scan.report(), result), scan.origins[0]
+
+
+def called_dependencies(result: ScanResult) -> list[str]:
+    """Return the dependencies that the requests call. An experiment on any other would be inconclusive."""
+    entries = (entry for request in result.requests for entry in request.dependencies)
+    return sorted({entry.dependency for entry in entries if entry.criticality in _CRITICALITIES_WITH_TRAFFIC})
+
+
+def scan_arguments(config_file: Path, options: ScanOptions) -> list[str]:
+    """Return the arguments with which `raftchaos scan` repeats the scan. Usually there are none."""
+    arguments = options.engine_arguments
+    if config_file != DEFAULT_CONFIG or options.has_secret_command:
+        arguments += ["--config", str(config_file)]
+    return [*arguments, "--", *options.printable_command] if options.has_secret_command else arguments
+
+
+def exec_command(options: ScanOptions) -> str:
+    """Return the command line that runs the service with the proxies that its experiments need."""
+    host_options = [word for host in options.hosts for word in ("--allow-host", host)]
+    settings = compose_settings(options.compose)
+    service = [word for name, value in settings.items() if value for word in (f"--{name}", value)]
+    subject = [*service, *options.engine_arguments] or ["--", *options.printable_command]
+    return shlex.join(["raftchaos", "exec", *host_options, *subject])
+
+
+def _is_typed(parameter: str) -> bool:
+    return click.get_current_context().get_parameter_source(parameter) is click.core.ParameterSource.COMMANDLINE

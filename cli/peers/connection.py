@@ -1,0 +1,152 @@
+"""API calls from the command line to peers.
+
+The calls go to the addresses in `--peer` and use the credentials of the current user.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import sys
+import threading
+from collections.abc import Callable, Coroutine
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
+from raftchaos.cli.views.output import (
+    PEERS_META_KEY,
+    add_peer_option,
+    command_with_peer,
+    print_note,
+    sanitize,
+    typed_command,
+)
+from raftchaos.common.errors import START_A_PEER, RaftchaosError
+from raftchaos.common.hints import Hint, InspectWith, RunCommand
+from raftchaos.common.network.address import DEFAULT_API
+
+if TYPE_CHECKING:
+    from raftchaos.client.api_client import Client
+
+_DEFAULT_PEER_CONFIG = "chaos/peer.yaml"
+"""The peer configuration that `raftchaos init` writes by default."""
+
+
+def call_peer[T](
+    peers: str,
+    request: Callable[[Client], Coroutine[Any, Any, T]],
+    *,
+    warn_if_stale: bool = True,
+    allow_fallback: bool = True,
+) -> T:
+    """Open a client for `peers`, run `request` with it in a new event loop, and return the result.
+
+    Args:
+        peers: The value of `--peer`.
+        request: The coroutine function that makes the API calls.
+        warn_if_stale: Whether to print a warning on stderr if the response may be out of date.
+        allow_fallback: Whether to call the cluster of the most recent `raftchaos login` if no peer runs on this
+            machine. See `raftchaos.cli.peers.contexts.credentials_for`.
+    """
+    import asyncio
+
+    from raftchaos.cli.peers.contexts import credentials_for
+    from raftchaos.client.api_client import Client
+
+    peer_addresses, credentials = credentials_for(peers, allow_fallback=allow_fallback)
+    context = click.get_current_context(silent=True)
+    if (
+        context is not None
+        and peers != (os.environ.get(PEER_VARIABLE) or AUTO_PEER)
+        and not _is_implied(context, peers)
+    ):
+        # Remember a non-default `--peer`, so that the commands suggested in hints can include it.
+        context.meta[PEERS_META_KEY] = peers
+
+    async def run_request() -> T:
+        # Install a no-op handler for SIGURG. Once the event loop has a handler for any signal, every signal wakes it.
+        # Without this, a Ctrl-C that arrives just before the loop blocks would go unnoticed until the next event.
+        if threading.current_thread() is threading.main_thread():
+            asyncio.get_running_loop().add_signal_handler(signal.SIGURG, lambda: None)
+        async with Client(peer_addresses, credentials=credentials) as client:
+            response = await request(client)
+            if client.stale and warn_if_stale:
+                print(f"this may be out of date: {client.stale}", file=sys.stderr, flush=True)
+            return response
+
+    try:
+        return asyncio.run(run_request())
+    except RaftchaosError as error:
+        if context is not None:
+            error.hint = _hint_in_context(error, context, peers)
+        raise
+
+
+def remote_addresses(peers: str) -> list[str]:
+    """Return the addresses of the cluster that `peers` selects, or none if it is that of the user's local peer."""
+    from raftchaos.cli.peers.contexts import credentials_for
+    from raftchaos.common.identity.unix_socket import find_socket
+
+    addresses, credentials = credentials_for(peers)
+    return [] if credentials is None or any(map(find_socket, addresses)) else list(addresses)
+
+
+def name_remote_cluster(peers: str) -> None:
+    """Say which cluster is about to get faults, unless it is that of the user's peer on this machine."""
+    if addresses := remote_addresses(peers):
+        print_note(sanitize(f"Using the cluster at {', '.join(addresses)}."))
+
+
+def _is_implied(context: click.Context, peers: str) -> bool:
+    """Return whether the command has arrived at the default address by itself, as the next command will."""
+    return peers == DEFAULT_API and context.params.get("peers") == AUTO_PEER
+
+
+def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) -> Hint:
+    """Return the error's hint, adapted to the user's `--peer` and to any peer configuration in `./chaos`."""
+    hint = error.hint
+    # "meant" is the address of a peer that runs on this machine on another port. The user probably meant that peer.
+    if local_peer := error.details.get("meant"):
+        return RunCommand(str(hint), _command_for_peer(context, local_peer, peers))
+    # Suggest the configuration that `raftchaos init` wrote, because a peer that is started without it has no proxies.
+    if hint == START_A_PEER and os.path.isfile(_DEFAULT_PEER_CONFIG):
+        return replace(START_A_PEER, command=f"{START_A_PEER.command} --config {_DEFAULT_PEER_CONFIG}")
+    if hint == START_A_PEER and (restart_hint := _restart_hint(peers)):
+        return restart_hint
+    if PEERS_META_KEY not in context.meta:
+        return hint
+    root = context.find_root().command
+    match hint:
+        case str():
+            return add_peer_option(hint)
+        case RunCommand():
+            return RunCommand(
+                add_peer_option(hint.purpose), command_with_peer(root, hint.command, context.meta[PEERS_META_KEY])
+            )
+        case InspectWith():
+            return replace(hint, command=command_with_peer(root, hint.command, context.meta[PEERS_META_KEY]))
+        case _:
+            return hint
+
+
+def _restart_hint(peers: str) -> str | None:
+    """Return how to go on if the user has a stopped peer whose data a plain `raftchaos peer` would not use."""
+    from raftchaos.cli.peers.other_members import find_stopped_peer
+
+    peer = find_stopped_peer(peers)
+    if peer is None:
+        return None
+    return (
+        f"your peer {peer.book.node}, whose data is in {peer.data_dir}, is not running: start it with the same options "
+        "as before, or name a running peer with --peer HOST:PORT or RAFTCHAOS_PEER"
+    )
+
+
+def _command_for_peer(context: click.Context, right_peer: str, wrong_peer: str) -> str:
+    """Return the user's command line with `--peer right_peer` added and any `--peer wrong_peer` removed."""
+    without_peer = re.sub(f" --peer[ =]'?{re.escape(wrong_peer)}'?(?= |$)", "", typed_command())
+    return without_peer.replace(context.command_path, f"{context.command_path} --peer {right_peer}", 1)

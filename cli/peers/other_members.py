@@ -1,0 +1,256 @@
+"""The way into the cluster for `halt` and `status` while the peer of this machine is down or frozen.
+
+These commands then call the other members in the peer's address book (see `raftchaos.common.identity.address_book`).
+`fault revert --all` uses the same book to learn about the faults that it cannot reach.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import http.client
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from raftchaos.cli.options import is_peer_named
+from raftchaos.cli.peers.contexts import Login, credentials_for, read_contexts
+from raftchaos.cli.views.output import print_note
+from raftchaos.client.api_client import Client
+from raftchaos.client.endpoints import Credentials
+from raftchaos.client.messages.cluster import ClusterStatus
+from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
+from raftchaos.common.errors import HostEnvironmentError, OutcomeUnknown, RaftchaosError, Unauthenticated, Unreachable
+from raftchaos.common.identity import unix_socket
+from raftchaos.common.identity.address_book import AddressBook, read_address_book
+from raftchaos.common.identity.local_data_dirs import is_in_default_folder, local_data_dirs
+from raftchaos.common.network.address import HTTP_PREFIX
+from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
+
+_STATUS_TIMEOUT_SECONDS: Final = 3.0
+_FROZEN_AFTER_SECONDS: Final = 2.0
+"""A peer that takes longer to answer a health check counts as frozen. If it is not, more peers are called."""
+
+
+class AbsentPeer(NamedTuple):
+    """A peer of this user that cannot serve a command."""
+
+    data_dir: Path
+    book: AddressBook
+    is_running: bool
+    """Whether the peer is frozen rather than down."""
+
+
+class OtherNodes(NamedTuple):
+    """What is known about the faults of the other members of this machine's clusters."""
+
+    faults: list[UnconfirmedFault]
+    unknown: list[str]
+    """The names of the members about which no peer of this machine could be asked."""
+
+
+def ask_about_other_nodes(data_dirs: Iterable[Path]) -> OtherNodes:
+    """Ask the running peers of these data directories about the faults on all nodes but their own."""
+    books = []
+    for data_dir in data_dirs:
+        try:
+            book = read_address_book(data_dir)
+        except RaftchaosError as error:
+            print_note(f"warning: {error.message}")
+            continue
+        if book is not None:
+            books.append(book)
+
+    async def ask_all() -> list[ClusterStatus | None]:
+        return await asyncio.gather(*map(_status_if_running, books))
+
+    faults_by_run: dict[str, UnconfirmedFault] = {}
+    unknown_members: set[str] = set()
+    own_addresses = {book.address for book in books}
+    for book, status in zip(books, asyncio.run(ask_all()), strict=True):
+        own_nodes = {book.node} | {name for name, address in book.members.items() if address in own_addresses}
+        if status is None:
+            unknown_members |= book.members.keys() - own_nodes
+        else:
+            # A removed node of the same name may have been another machine.
+            faults_by_run |= {
+                fault.run: fault
+                for fault in status.unconfirmed_faults
+                if fault.node not in own_nodes or fault.is_node_removed
+            }
+    return OtherNodes(list(faults_by_run.values()), sorted(unknown_members))
+
+
+async def _status_if_running(book: AddressBook) -> ClusterStatus | None:
+    if book.socket is None or not unix_socket.is_listening(Path(book.socket)):
+        return None
+    try:
+        async with asyncio.timeout(_STATUS_TIMEOUT_SECONDS):
+            async with Client([book.address], credentials=Credentials(socket=Path(book.socket))) as client:
+                status = await client.status(other_nodes=False)
+    except RaftchaosError, TimeoutError:  # The caller reports the other members as unknown.
+        return None
+    return status if status.name == book.node else None  # Another peer may have taken the address.
+
+
+def call_peer_or_members[T](
+    peers: str,
+    call_own_peer: Callable[[], T],
+    request: Callable[[Client], Coroutine[Any, Any, T]],
+    *,
+    even_if_named: bool = False,
+) -> tuple[T, AbsentPeer | None]:
+    """Return the result of `call_own_peer`, or else that of `request` at the other members, with the absent peer.
+
+    Args:
+        peers: The value of `--peer`.
+        even_if_named: Whether the other members also stand in for a peer of this machine that `peers` names. Otherwise
+            they are an option only if it names no peer.
+    """
+    is_named = is_peer_named(peers)
+    if is_named and not even_if_named:
+        return call_own_peer(), None
+    absent_peer = None if is_named else _absent_machine_peer()
+    if absent_peer is None:
+        try:
+            return call_own_peer(), None
+        except Unreachable, OutcomeUnknown:  # A frozen peer accepts a request, but never answers it.
+            absent_peer = _absent_peer_of_called_cluster(peers)
+            if absent_peer is None:
+                raise
+    return _call_members(absent_peer, request), absent_peer
+
+
+def find_stopped_peer(peers: str) -> AbsentPeer | None:
+    """Return the latest stopped peer that `--peer` may mean, if its data is not in the default folder."""
+    addresses = {text.strip().removeprefix(HTTP_PREFIX) for text in peers.split(",")}
+    for peer in _own_peers():
+        address = peer.book.address
+        is_meant = address in addresses if is_peer_named(peers) else unix_socket.is_machine_address(address)
+        if is_meant and not peer.is_running and not is_in_default_folder(peer.data_dir):
+            return peer
+    return None
+
+
+def _absent_machine_peer() -> AbsentPeer | None:
+    """Return the peer of this machine if it was killed or is frozen. A temporary peer does not replace it."""
+    permanent_peers = [peer for peer in unix_socket.local_peers() if not peer.is_temporary]
+    if len(permanent_peers) > 1:
+        return None
+    for peer in _peers_with_members():
+        if peer.is_running:
+            if _is_frozen(peer.book.address):
+                return peer
+        elif not permanent_peers and unix_socket.is_killed_machine_peer(peer.book.address):
+            return peer
+    return None
+
+
+def _absent_peer_of_called_cluster(peers: str) -> AbsentPeer | None:
+    """Return a peer of this machine whose members may stand in for the addresses that did not respond.
+
+    If the call went to a running peer or to a login, the user means that cluster. An old data directory of another one
+    must not lead to a report that the faults are reverted.
+    """
+    addresses = set(credentials_for(peers)[0])
+    running_addresses = addresses & {peer.address for peer in unix_socket.local_peers() if not peer.is_temporary}
+    login = next((login for login in read_contexts().values() if addresses.intersection(login.peers)), None)
+
+    def is_meant(peer: AbsentPeer) -> bool:
+        book = peer.book
+        if is_peer_named(peers):
+            return book.address in addresses and (login is None or _is_same_cluster(login, book))
+        if peer.is_running:
+            return False
+        if running_addresses:
+            return not running_addresses.isdisjoint(book.members.values())
+        return login is None or _is_same_cluster(login, book)
+
+    return next(filter(is_meant, _peers_with_members()), None)
+
+
+def _is_same_cluster(login: Login, book: AddressBook) -> bool:
+    """Return whether a login and a peer trust a common authority. Their addresses may be spelled differently."""
+    from raftchaos.common.identity.certificates import load_certificates
+
+    if book.tls is None:
+        return False
+    try:
+        peer_authorities = load_certificates(Path(book.tls.authorities).read_bytes())
+        return not set(peer_authorities).isdisjoint(load_certificates(login.authorities.encode()))
+    except OSError, RaftchaosError:  # The caller then reports that the login's peers did not respond.
+        return False
+
+
+def _peers_with_members() -> Iterator[AbsentPeer]:
+    """Yield those of `_own_peers` that knew other members."""
+    return (peer for peer in _own_peers() if peer.book.members)
+
+
+def _own_peers() -> Iterator[AbsentPeer]:
+    """Yield this user's peers in this network namespace, the latest to change first."""
+    for data_dir in _data_dirs_by_latest_change():
+        try:
+            book = read_address_book(data_dir)
+        except HostEnvironmentError:  # The directory belongs to another user.
+            continue
+        except RaftchaosError as error:
+            print_note(f"warning: {error.message}")
+            continue
+        if book and book.socket and unix_socket.is_own_socket(book.address, Path(book.socket)):
+            socket = Path(book.socket)
+            # A temporary peer may have taken the address.
+            is_running = unix_socket.is_listening(socket) and not unix_socket.usage_lock_path(socket).exists()
+            yield AbsentPeer(data_dir, book, is_running)
+
+
+def _data_dirs_by_latest_change() -> list[Path]:
+    change_times = {}
+    for data_dir in local_data_dirs():
+        with contextlib.suppress(OSError):
+            change_times[data_dir] = data_dir.stat().st_mtime
+    return sorted(change_times, key=change_times.__getitem__, reverse=True)
+
+
+def _is_frozen(address: str) -> bool:
+    endpoint = HttpEndpoint(address, unix_socket=unix_socket.find_socket(address))
+    with contextlib.closing(BlockingConnection(endpoint, _FROZEN_AFTER_SECONDS)) as connection:
+        try:
+            connection.request("GET", "/healthz")
+            connection.getresponse().close()
+        except OSError, http.client.HTTPException:
+            return True
+    return False
+
+
+def _call_members[T](peer: AbsentPeer, request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+    book = peer.book
+    situation = f"the peer {book.node} of this machine {'does not respond' if peer.is_running else 'is not running'}"
+    print_note(f"note: {situation}; calling the other members that it knew")
+    # A peer that seems frozen may only be slow, and it may be the only one that can be reached.
+    addresses = [*book.members.values(), *([book.address] if peer.is_running else [])]
+
+    async def run_request() -> T:
+        async with Client(addresses, credentials=_credentials(book)) as client:
+            return await request(client)
+
+    try:
+        return asyncio.run(run_request())
+    except (Unreachable, Unauthenticated) as error:
+        raise Unreachable(
+            f"{situation}, and the other members cannot be called: {error.message}",
+            hint="start the peer again, or run this command on the machine of another member",
+        ) from error
+
+
+def _credentials(book: AddressBook) -> Credentials:
+    from raftchaos.common.identity.tls import client_context
+
+    if book.tls is None:
+        return Credentials(insecure=True)
+    try:
+        authorities = Path(book.tls.authorities).read_bytes()
+    except OSError as error:
+        raise HostEnvironmentError(f"cannot read {book.tls.authorities}: {error.strerror}") from error
+    key = None if book.tls.key is None else Path(book.tls.key)
+    return Credentials(context=client_context(authorities, Path(book.tls.chain), key))

@@ -1,0 +1,1 @@
+"""The options, saved settings and files of `raftchaos scan`."""

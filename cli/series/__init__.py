@@ -1,0 +1,1 @@
+"""The input and the output of the `raftchaos analytics` commands that analyze a series."""

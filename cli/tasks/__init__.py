@@ -1,0 +1,1 @@
+"""What the commands share that submit, watch or stop a task."""

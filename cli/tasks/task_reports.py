@@ -1,0 +1,86 @@
+"""Fetching the report of a finished task, from which a command shows what clients saw and why the service failed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.views.output import escape, print_note, render
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
+
+if TYPE_CHECKING:
+    from raftchaos.analytics.results.moved import MovedMetrics
+    from raftchaos.cli.tasks.runner import WaitOptions
+    from raftchaos.verdicts.report.junit import MissingReport
+    from raftchaos.verdicts.results.report import TaskReport
+    from raftchaos.verdicts.results.tasks import TaskView
+
+_MAX_PRINTED_METRICS: Final = 5
+
+
+def report_to_show(peers: str, output: str, task: TaskView) -> TaskReport | None:
+    """Return a task's report, or None if the task has not ended or the output format has no use for it.
+
+    An error is only noted, because the command must still print the verdict and exit with its code.
+    """
+    if output != "table" or task.status not in FINAL_TASK_STATUSES:
+        return None
+    try:
+        return call_peer(peers, lambda client: client.report(task.id, anomalies=False, moved_metrics=False))
+    except RaftchaosError as error:
+        print_note(f"note: some details are missing, because the report could not be fetched: {error}")
+        return None
+
+
+def add_moved_metrics(
+    peers: str,
+    output: str,
+    tasks: Sequence[TaskView],
+    reports: Sequence[TaskReport | MissingReport],
+    options: WaitOptions,
+) -> None:
+    """Print the moved metrics of a single task, and add those of all tasks to the reports that were written.
+
+    This is a step of its own, so that neither a verdict nor the next experiment waits for Prometheus.
+    """
+    from msgspec.structs import replace
+
+    from raftchaos.cli.files import write_run_report
+    from raftchaos.verdicts.report.junit import MissingReport
+
+    should_print = output == "table" and len(tasks) == 1
+    if not (should_print or options.reports):
+        return
+    moved_by_task = {task.id: _fetch_moved_metrics(peers, task.id) for task in tasks}
+    if any(moved_by_task.values()):
+        completed_reports = [
+            report
+            if isinstance(report, MissingReport)
+            else replace(report, moved_metrics=moved_by_task[report.task.id])
+            for report in reports
+        ]
+        for file in options.reports:
+            if file.is_file():  # A pipe cannot be written anew.
+                write_run_report(completed_reports, options.table_cells(completed_reports), file)
+    if should_print and (moved := moved_by_task[tasks[0].id]):
+        _print_moved_metrics(moved, tasks[0].id)
+
+
+def _fetch_moved_metrics(peers: str, task_id: str) -> MovedMetrics | None:
+    try:
+        return call_peer(peers, lambda client: client.moved_metrics(task_id), warn_if_stale=False)
+    except RaftchaosError as error:
+        print_note(f"note: the metrics that moved could not be fetched: {error}")
+        return None
+
+
+def _print_moved_metrics(moved: MovedMetrics, task_id: str) -> None:
+    from raftchaos.verdicts.report.moved_text import metric_line
+
+    lines = [f"[bold]metrics:[/] {escape(moved.summary)}"]
+    lines += [f"  {escape(metric_line(metric))}" for metric in moved.metrics[:_MAX_PRINTED_METRICS]]
+    if len(moved.metrics) > _MAX_PRINTED_METRICS:
+        lines.append(f"  `raftchaos report {escape(task_id)}` lists more")
+    render(*lines, *(f"[dim]{escape(note)}[/]" for note in moved.notes))

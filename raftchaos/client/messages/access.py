@@ -1,0 +1,177 @@
+"""The API's requests and responses for tokens, certificates and the audit trail.
+
+A *command* is an entry of the replicated Raft log, and the *audit trail* records who requested each command. The
+classes that hold a secret override `__repr__` to omit it.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from raftchaos.cluster.state_machine.audit import AuditLine
+from raftchaos.common import limits
+from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, CertificateRequestPem, Flag, Name
+
+_LifetimeSeconds = Annotated[
+    Annotated[float, Meta(gt=0, le=limits.MAX_TOKEN_LIFETIME)] | None,
+    Meta(description=f"a number of seconds, at most {limits.MAX_TOKEN_LIFETIME:.15g}"),
+]
+Role = Literal["viewer", "operator", "admin"]
+_Role = Annotated[Role, Meta(description="one of viewer, operator, admin")]
+
+
+class LinkBody(ApiRequestBody, frozen=True):
+    """A request to sign in to `raftchaos console` with a sign-in link."""
+
+    link: Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH, description="the secret from a sign-in link")]
+
+    def __repr__(self) -> str:
+        return "LinkBody()"
+
+
+class ConsoleLogin(ApiObject, frozen=True):
+    """The result of signing in to `raftchaos console` with a link."""
+
+    secret: str
+    """The credential that the page sends with later requests, in the same way as a token."""
+
+    def __repr__(self) -> str:
+        return "ConsoleLogin()"
+
+
+class SessionView(ApiResponse, frozen=True):
+    """The identity of the caller."""
+
+    name: str
+    role: str
+    node: str
+    """The name of the responding peer."""
+    cluster: str
+    """The ID of the cluster."""
+    expires_ms: int
+    """The time at which the caller's token expires, or 0 if the caller has no token."""
+
+
+class TokenBody(ApiRequestBody, frozen=True):
+    """A request to issue an API token."""
+
+    name: Name
+    role: _Role
+    ttl_seconds: _LifetimeSeconds = None
+    """The lifetime of the token, or null for the default."""
+
+
+class CertificateBody(ApiRequestBody, frozen=True):
+    """A request to issue a client certificate."""
+
+    name: Name
+    role: _Role
+    csr: CertificateRequestPem
+    """A certificate signing request."""
+    ttl_seconds: _LifetimeSeconds = None
+    """The lifetime of the certificate, or null for the default."""
+
+
+class JoinTokenBody(ApiRequestBody, frozen=True):
+    """A request to issue a token with which peers can join the cluster."""
+
+    ttl_seconds: _LifetimeSeconds = None
+    """The lifetime of the token, or null for the default."""
+    single_use: Flag = False
+    """Whether only one peer can use the token."""
+
+
+class IssuedToken(ApiResponse, frozen=True):
+    """A newly issued token."""
+
+    id: str
+    token: str
+    """The secret token itself. The cluster does not store it."""
+    expires_ms: int
+
+    def __repr__(self) -> str:
+        return f"IssuedToken({self.id})"
+
+
+class IssuedCertificate(ApiResponse, frozen=True):
+    """A newly issued certificate."""
+
+    certificate: str
+    """The certificate followed by its CA's certificate, in PEM format."""
+    authorities: str
+    """The certificates of the CAs to trust, in PEM format."""
+
+
+class RevokedToken(ApiResponse, frozen=True):
+    """The confirmation that a token was revoked."""
+
+    revoked: str
+    """The ID of the token."""
+
+
+class TokenView(ApiObject, frozen=True):
+    """An API token, without its secret."""
+
+    id: str
+    name: str
+    role: str
+    created_ms: int
+    expires_ms: int
+    expired: bool
+    """Whether the token has expired."""
+    created_by: str
+
+
+class JoinTokenView(ApiObject, frozen=True):
+    """A join token, without its secret."""
+
+    id: str
+    single_use: bool
+    """Whether only one peer can use the token."""
+    created_ms: int
+    expires_ms: int
+    expired: bool
+    """Whether the token has expired."""
+    used_by: str
+    """The peer that joined with this token, if the token is single-use."""
+    created_by: str
+
+
+class Tokens(ApiResponse, frozen=True):
+    """All tokens that have not been revoked."""
+
+    tokens: tuple[TokenView, ...]
+    join_tokens: tuple[JoinTokenView, ...]
+
+
+class AuthorityView(ApiObject, frozen=True):
+    """A trusted certificate authority (CA)."""
+
+    fingerprint: str
+    certificate: str
+    """The certificate of the CA, in PEM format."""
+    is_signer: bool
+    """Whether the cluster signs new certificates with this CA. It never does with one from `--tls-ca`."""
+
+
+class Authorities(ApiResponse, frozen=True):
+    """The trusted certificate authorities (CAs)."""
+
+    authorities: tuple[AuthorityView, ...]
+    pending_nodes: dict[str, str]
+    """The nodes that have not yet switched to the newest CA, each with a description of what the node still lacks."""
+
+
+class RotatedAuthority(ApiResponse, frozen=True):
+    """The new certificate authority after a rotation."""
+
+    fingerprint: str
+
+
+class AuditTrail(ApiResponse, frozen=True):
+    """Lines of a peer's audit trail, oldest first."""
+
+    node: str
+    lines: tuple[AuditLine, ...]

@@ -1,0 +1,148 @@
+"""Enforces the blast radius: decides whether one more run may start, given the faults that may be active.
+
+The *blast radius* is the set of nodes, pods and targets that may be affected at the same time. A run is *live* while
+its faults may be active or may become active. A fault's *matcher* selects the traffic that the fault affects.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from raftchaos.cluster.state import obstacles
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.runs import Run
+from raftchaos.cluster.state.tasks import Task
+from raftchaos.common.schema.reason import NameSample
+from raftchaos.common.text import clip
+from raftchaos.experiments.statuses import CoordinationMode, TaskStatus
+from raftchaos.faults.spec.resolved import ResolvedFault
+
+# An obstacle uses the space that is reserved for the reason and the effects of its run, which a planned run lacks.
+_MAX_NAMED_TARGETS: Final = 3
+_MAX_NAMED_TARGET_BYTES: Final = 128
+
+
+def runs_in_blast_radius(state: ClusterState) -> list[Run]:
+    """Return the runs that count toward the limits: live runs, and those that could not be reverted.
+
+    The runs of a lost node do not count, because its lease has expired and other nodes have to take over its steps.
+    """
+    failed_reverts = [record.run for record in state.unreverted_runs.values() if record.is_known_active]
+    return [run for run in state.runs.values() if run.live] + failed_reverts
+
+
+def nodes_of(runs: Sequence[Run]) -> set[str]:
+    """Return the names of the nodes that these runs are on."""
+    return {run.node for run in runs}
+
+
+def fault_keys(state: ClusterState, run: Run) -> frozenset[str]:
+    """Return a conflict key for each fault of a run, or an empty set if the run's task has ended.
+
+    Runs that share a key must not share a target. The key is the fault's type, followed by its `match` and `call`,
+    because a proxy applies each fault only to the matching traffic. If the step targets Kubernetes pods (`pod_rules`),
+    the key is the type alone.
+    """
+    task = state.tasks.get(run.id.task)
+    if task is None or not task.orchestration.has_step_of(run.id):
+        return frozenset()
+    step = task.orchestration.step_of(run.id)
+    return frozenset(fault.type if step.pod_rules else _key_with_matcher(fault) for fault in step.faults)
+
+
+def faults_conflict(keys: frozenset[str], other_keys: frozenset[str]) -> bool:
+    """Return whether runs with these conflict keys must not share a target."""
+    return not keys.isdisjoint(other_keys)
+
+
+def _key_with_matcher(fault: ResolvedFault) -> str:
+    selectors = filter(None, (fault.common.match, fault.common.call))
+    return " ".join([fault.type, *(msgspec.json.encode(selector, order="sorted").decode() for selector in selectors)])
+
+
+def pods_of(state: ClusterState, runs: Iterable[Run]) -> set[str]:
+    """Return the UIDs of the Kubernetes pods that these runs affect, ignoring runs of ended tasks."""
+    runs_with_tasks = ((run, state.tasks.get(run.id.task)) for run in runs)
+    return {
+        pod.uid
+        for run, task in runs_with_tasks
+        if task is not None
+        for pod in task.orchestration.step_of(run.id).pods_on(run.node)
+    }
+
+
+class BlastRadius:
+    """A view of the faults that may be active in the cluster. It is built once and can then check many runs."""
+
+    def __init__(self, state: ClusterState) -> None:
+        self.state = state
+        self._runs = runs_in_blast_radius(state)
+        self._live_task_ids = {run.id.task for run in self._runs if run.live}
+        self._redirecting_task_ids = {run.id.task for run in self._runs if run.live and run.id.is_redirect}
+        running_tasks = [
+            task
+            for task in state.tasks.values()
+            if task.status is TaskStatus.RUNNING or task.id in self._redirecting_task_ids
+        ]
+        self._running_tasks = sorted(running_tasks, key=lambda task: task.id)
+
+    def _limiting_tasks(self, task: Task) -> list[Task]:
+        """Return the tasks whose limits a run of `task` must respect.
+
+        A task keeps its redirects until it ends, so it must not wait for a task that is itself waiting for them.
+        """
+        if task.id not in self._redirecting_task_ids:
+            return self._running_tasks
+        return [other_task for other_task in self._running_tasks if other_task.id in self._live_task_ids]
+
+    def find_obstacle(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> obstacles.RunObstacle | None:
+        """Return why a run has to wait before starting on this node, or None if it can start now.
+
+        The rules are:
+
+        - The number of nodes and pods that may have faults stays within the limits of every running task.
+        - No two runs inject a fault with the same type and matcher into the same target.
+        - A sequential task is on one node at a time.
+        - A node has at most one live run of each step.
+        """
+        limiting_tasks = self._limiting_tasks(task)
+        affected_nodes = nodes_of(self._runs) | {node}
+        limiting_task = next(
+            (other_task for other_task in limiting_tasks if len(affected_nodes) > other_task.max_nodes), None
+        )
+        if limiting_task is not None:
+            return obstacles.TooManyNodes(len(affected_nodes), limiting_task.id, limiting_task.max_nodes)
+        pod_limits = [other_task.orchestration.limits.max_pods for other_task in limiting_tasks]
+        pod_limit = min((limit for limit in pod_limits if limit is not None), default=None)
+        if pod_limit is not None:
+            pods = pods_of(self.state, [*self._runs, replace(run, node=node)])
+            if len(pods) > pod_limit:
+                return obstacles.TooManyPods(len(pods), pod_limit)
+        keys = fault_keys(self.state, run)
+        # An unreverted run of an ended task has no known keys, so it is assumed to conflict with every fault.
+        busy_targets = {
+            target
+            for other_run in self._runs
+            if other_run.node == node and faults_conflict(keys, fault_keys(self.state, other_run) or keys)
+            for target in other_run.targets
+        }
+        shared_targets = sorted(busy_targets.intersection(targets))
+        if shared_targets:
+            names = [clip(target, _MAX_NAMED_TARGET_BYTES) for target in shared_targets]
+            return obstacles.TargetsBusy(NameSample.from_names(names, _MAX_NAMED_TARGETS), node)
+        task_runs = [other_run for other_run in self._runs if other_run.id.task == task.id]
+        other_nodes = sorted(nodes_of(task_runs) - {node})
+        if task.orchestration.mode is CoordinationMode.SEQUENTIAL and other_nodes:
+            return obstacles.TaskOnOtherNode(other_nodes[0])
+        if any(
+            (other_run.id.step, other_run.id.is_redirect) == (run.id.step, run.id.is_redirect)
+            and other_run.node == node
+            and other_run.live
+            for other_run in task_runs
+        ):
+            return obstacles.StepOnSameNode(node)
+        return None

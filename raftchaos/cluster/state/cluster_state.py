@@ -1,0 +1,78 @@
+"""The replicated state: frozen records in plain dicts that are copied on write.
+
+A published state is never modified, and publishing a new one sets a single reference. Readers therefore need no lock,
+and may keep a state for as long as they like.
+
+A *notice* is a notification for an external receiver.
+"""
+
+from __future__ import annotations
+
+from msgspec import field
+
+from raftchaos.analytics.resources.catalog import Catalog
+from raftchaos.cluster.state.access import Access
+from raftchaos.cluster.state.autopilot import AutopilotState
+from raftchaos.cluster.state.cells import CellKey, StoredCell
+from raftchaos.cluster.state.execution import ExecutionState
+from raftchaos.cluster.state.notices import Notice
+from raftchaos.cluster.state.objectives import StoredObjective
+from raftchaos.common.records.record import Count, Record
+from raftchaos.experiments.schedules import Freeze, Schedule
+
+
+class HaltRecord(Record, frozen=True):
+    """A halt (an emergency stop of all faults) that is in effect."""
+
+    id: str
+    reason: str
+    origin: str
+    """The name of the node at which the halt was requested."""
+    wall_ms: Count
+    """The time of the halt, in milliseconds since the Unix epoch."""
+
+
+class ClusterState(ExecutionState, frozen=True):
+    """Everything that the peers agree on."""
+
+    task_revisions: dict[str, int] = field(default_factory=dict)
+    """For each unfinished task, the log index of the last command that changed the task or one of its runs."""
+    retired_task_hashes: dict[bytes, None] = field(default_factory=dict)
+    """The hashed IDs of the tasks that were evicted from `finished_tasks`, as an ordered set with the oldest first.
+
+    The hashes are kept to prevent these IDs from being reused.
+    """
+    halts: dict[str, HaltRecord] = field(default_factory=dict)
+    lifted_halts: dict[str, None] = field(default_factory=dict)
+    """The IDs of the most recently lifted halts, as an ordered set with the oldest first."""
+    term: int = 0
+    """The Raft term of the most recent leader that has announced its election in the log."""
+    leader: str = ""
+    leader_ms: int = 0
+    """The time of that announcement, in milliseconds since the Unix epoch."""
+    schedules: dict[str, Schedule] = field(default_factory=dict)
+    freezes: dict[str, Freeze] = field(default_factory=dict)
+    """The periods during which no task is accepted, by ID."""
+    objectives: dict[str, StoredObjective] = field(default_factory=dict)
+    catalogs: dict[str, Catalog] = field(default_factory=dict)
+    """The user's choices for the discovery of resources, by the name of the group of objectives."""
+    outcome_counts: dict[str, int] = field(default_factory=dict)
+    """The number of finished tasks, for metrics. Each key has the form "<verdict or status>/<coordination mode>"."""
+    access: Access = field(default_factory=Access)
+    """The tokens, trusted CAs and revocations."""
+    notices: dict[str, Notice] = field(default_factory=dict)
+    """The undelivered notices by ID, oldest first. Their number is limited."""
+    notices_dropped: int = 0
+    """The number of undelivered notices that were dropped because `notices` was full."""
+    autopilot: AutopilotState = field(default_factory=AutopilotState)
+    cells: dict[CellKey, StoredCell] = field(default_factory=dict)
+    """The cells of the dependency matrix, beginning with the one that ran longest ago. Their size is limited."""
+
+    @property
+    def halted(self) -> bool:
+        """Whether a halt is in effect, in which case no task or run may start."""
+        return bool(self.halts)
+
+    def revision_of(self, task: str) -> int:
+        """Return the revision of an unfinished task, or 0 if no entry of this cluster's log has changed the task."""
+        return self.task_revisions.get(task, 0)

@@ -1,0 +1,95 @@
+"""Assigns each probe and load to the nodes that run it.
+
+A *probe* is a repeated check of a service, and a *load* is traffic that raftchaos generates. Both belong to a task,
+whose *targets* are the nodes that get its faults. The assignment is a function of the replicated state, so all nodes
+agree on it without exchanging messages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state.registry import Node, NodeStatus
+from raftchaos.cluster.state.targeting import matches
+from raftchaos.cluster.state.tasks import Task
+from raftchaos.common import limits
+from raftchaos.common.network.address import is_loopback, parse_address
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.probes.spec.resolved import SourcePolicy
+
+
+class ProbeAssignmentCache:
+    """A cache of probe assignments, which are recomputed when the cluster's nodes or a task's targets change."""
+
+    def __init__(self) -> None:
+        self._nodes: Mapping[str, Node] = {}
+        self._by_task: dict[str, tuple[tuple[str, ...], list[list[str]]]] = {}
+
+    def nodes_by_probe(self, task: Task, nodes: Mapping[str, Node]) -> list[list[str]]:
+        """Return the names of the assigned nodes for each probe of a task."""
+        if nodes is not self._nodes or len(self._by_task) > limits.MAX_UNFINISHED_TASKS:
+            self._nodes = nodes
+            self._by_task = {}
+        if task.id in self._by_task:
+            cached_targets, assignments = self._by_task[task.id]
+            if cached_targets is task.targets:
+                return assignments
+        assignments = [
+            assigned_nodes(probe.source_nodes, task, nodes, probe.preferred_nodes)
+            for probe in task.orchestration.steady_state
+        ]
+        self._by_task[task.id] = (task.targets, assignments)
+        return assignments
+
+
+def place_loopback_probes(experiment: ResolvedOrchestration, nodes: Mapping[str, Node]) -> ResolvedOrchestration:
+    """Return an experiment, as it is submitted, whose probes of loopback addresses run on the hosts of its targets.
+
+    A `service` probe may say that the service runs elsewhere, as when the targets are the hosts of its dependency.
+    If the peers reach each other over loopback, such an address means the same to all, and one node is enough.
+    """
+    if not any(probe.calls_loopback for probe in experiment.steady_state):
+        return experiment
+    hosts = (parse_address(node.raft_address)[0] for node in nodes.values() if node.raft_address)
+    service_nodes = (probe.source_nodes for probe in experiment.steady_state if probe.watched_service)
+    placement = SourcePolicy.ONE if all(map(is_loopback, hosts)) else next(service_nodes, SourcePolicy.TARGETS)
+    probes = tuple(
+        replace(probe, source_nodes=placement) if probe.calls_loopback else probe for probe in experiment.steady_state
+    )
+    return replace(experiment, steady_state=probes)
+
+
+def assigned_nodes(
+    placement: SourcePolicy | TargetRule, task: Task, nodes: Mapping[str, Node], preferred_nodes: Collection[str] = ()
+) -> list[str]:
+    """Return the sorted names of the nodes that currently run a probe or send a load.
+
+    Failed nodes are never assigned, so another node takes over when one fails. Nodes that are restricted to a different
+    environment (such as `prod`) than the task's are not assigned either.
+
+    If a single node is needed, a node that is not a target is preferred, because faults on the probing machine would
+    distort the results. Among equally suitable nodes, the one that led the cluster when the task was submitted comes
+    last. The service is then still observed if that leader fails.
+
+    Args:
+        placement: Where the probe or load is configured to run.
+        preferred_nodes: The nodes that are known to have access. A single node is chosen among them if possible.
+    """
+    if not task.targets:  # The task is skipped, and only waits for the leader to finish it.
+        return []
+    eligible_nodes = sorted(
+        name
+        for name, node in nodes.items()
+        if node.incarnation  # The number of times that the node has started. 0 means never.
+        and node.status is not NodeStatus.FAILED
+        and node.environment in ("", task.orchestration.environment)
+    )
+    if isinstance(placement, SourcePolicy):
+        if placement is SourcePolicy.TARGETS:
+            return [name for name in eligible_nodes if task.may_affect(name)]
+        choices = [name for name in eligible_nodes if name in preferred_nodes] or eligible_nodes
+        return sorted(choices, key=lambda name: (name in task.targets, name == task.leader_at_submission))[:1]
+    return [name for name in eligible_nodes if matches(nodes[name], placement)]

@@ -1,0 +1,295 @@
+"""Derive the cells of the dependency matrix from the reports of their experiments.
+
+A cell claims only what was seen. Any probe can show that a service degraded or stayed broken, but only the `service`
+probe shows that requests or work have met the fault. Without that, passing checks prove nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.dependency_matrix import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceResult
+from raftchaos.experiments.resolved import AssertionKind
+from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
+from raftchaos.measurements.probe_failures import SequenceFailed, SlowResponse
+from raftchaos.probes.spec.resolved import LAGGING_PROBE_TYPES, SourcePolicy
+from raftchaos.reports import fixes
+from raftchaos.verdicts.evaluation.active_intervals import merge_intervals
+from raftchaos.verdicts.evaluation.recovery import CONFIRMATION_SECONDS
+from raftchaos.verdicts.results.diagnosis import NoReconnect, NoRecoveryUnderFault, ProcessExited, SlowRecovery
+from raftchaos.verdicts.results.report import ProbeState, ReportedProbe, TaskReport
+from raftchaos.verdicts.results.tasks import ObservedService
+from raftchaos.verdicts.wording.explanations import explain_verdict
+
+_NOT_RECOVERED_CODE: Final = "notRecovered"
+_STUCK_CODE: Final = "notRecoveredUnderFault"
+_BROKEN_BY_SWITCH_CODE: Final = "notRecoveredFromRedirect"
+_SWITCH_ERRORS_CODE: Final = "redirectErrorsIgnored"
+_RECOVERED_LATE_CODE: Final = "recoveredLate"
+_SURVIVED_CODE: Final = "faultsSurvived"
+_NO_OPEN_CONNECTION_CODE: Final = "noOpenConnection"
+_STAYED_DOWN_CODE: Final = "dependencyStayedDown"
+_INAPPLICABLE_CODE: Final = "errorsDoNotApply"
+_OTHER_TASKS_CODE: Final = "otherTasksActive"
+_LOG_DELAY_SECONDS: Final = 1
+"""The time by which a fault that ran in full may look shorter in the log."""
+_RecoveryDiagnosis = ProcessExited | NoReconnect | NoRecoveryUnderFault | SlowRecovery
+_OUTCOMES: Final = {
+    ServiceResult.SURVIVED: CellOutcome.SURVIVED,
+    ServiceResult.DEGRADED: CellOutcome.DEGRADED,
+    ServiceResult.RESUMED: CellOutcome.RESUMED,
+    ServiceResult.NOT_RECOVERED: CellOutcome.NOT_RECOVERED,
+    ServiceResult.UNKNOWN: CellOutcome.UNKNOWN,
+}
+_SIGNS_OF_STOPPED_WORK: Final = (
+    ServiceCause.WORK_NOT_SEEN,
+    ServiceCause.PRODUCER_MAY_HAVE_PAUSED,
+    ServiceCause.PROCESS_MISSING,
+    ServiceCause.EXITED,
+    ServiceCause.NOT_RECONNECTED,
+    ServiceCause.STILL_FAILING,
+    ServiceCause.WORK_STOPPED,
+)
+"""A confounder leaves it unknown why a service has stopped, but the service is still unfit for another experiment."""
+
+
+def position_of(definition: CellDefinition) -> CellPosition | None:
+    """Return the position of a cell, or None if this release does not know its kind of fault."""
+    if definition.fault not in tuple(FaultKind):
+        return None
+    return CellPosition(definition.service, definition.dependency, FaultKind(definition.fault))
+
+
+def build_matrix(positions: Mapping[str, CellPosition], reports: Iterable[TaskReport]) -> list[MatrixCell]:
+    """Return a cell for each experiment that has a position. The keys of `positions` are the experiments' names."""
+    reports_by_name = {report.task.name: report for report in reports}
+    return [
+        judge_cell(position, reports_by_name[name])
+        if name in reports_by_name
+        else MatrixCell(position=position, experiment=name, outcome=CellOutcome.NOT_TESTED)
+        for name, position in positions.items()
+    ]
+
+
+def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
+    """Return the cell of a finished experiment."""
+    task = report.task
+    observed = _observed(report)
+    verdict = task.verdict
+    finding: CellFinding | None
+    if verdict is Verdict.PASSED:
+        outcome, finding = _judge_passed(position, report)
+        if outcome is CellOutcome.UNKNOWN:
+            verdict = Verdict.INCONCLUSIVE
+    elif verdict is Verdict.FAILED and task.status is not TaskStatus.REVERT_FAILED:
+        outcome, finding = _judge_failed(position, report)
+    else:
+        finding = _why_unknown(report)
+        outcome = CellOutcome.NOT_APPLICABLE if finding is CellFinding.NO_OPEN_CONNECTION else CellOutcome.UNKNOWN
+        if finding is CellFinding.INCONCLUSIVE and task.reasons and task.reasons[0].code == _INAPPLICABLE_CODE:
+            outcome = CellOutcome.NOT_APPLICABLE
+            finding = None
+    # Beside a failure, the count of another probe's good checks would only confuse.
+    main_reasons = (*task.reasons[:1], *(reason for reason in task.reasons[1:] if reason.code != _SURVIVED_CODE))
+    # The user of `init` has written no assertion, and the cell's label already says that the audit has failed.
+    category = None if finding is CellFinding.LOST_WRITES else task.reason_category
+    return MatrixCell(
+        position=position,
+        experiment=task.name,
+        outcome=outcome,
+        finding=finding,
+        task=task.id,
+        verdict=verdict,
+        nodes=_nodes_of_service(report),
+        explanation=explain_verdict(replace(task, reasons=main_reasons, reason_category=category)),
+        has_redirect_errors=_has_switch_errors(report),
+        advice=_advice(report, outcome),
+        restarts=observed.restarts if observed else 0,
+        has_unchecked_work=_has_unchecked_work(position, report, outcome),
+        inapplicable_step=next((reason.text for reason in task.reasons if reason.code == _INAPPLICABLE_CODE), None),
+        outage_seconds=_outage_seconds(position, report),
+    )
+
+
+def _observed(report: TaskReport) -> ObservedService | None:
+    return report.task.service.observed if report.task.service else None
+
+
+def _nodes_of_service(report: TaskReport) -> tuple[str, ...]:
+    """Return where the service was observed. That is not where the fault was, if its dependency was restarted."""
+    definitions = report.experiment.steady_state if report.experiment else ()
+    sources = next((probe.source_nodes for probe in definitions if probe.type == "service"), SourcePolicy.TARGETS)
+    if isinstance(sources, SourcePolicy):
+        return report.task.targets if sources is SourcePolicy.TARGETS else ()
+    return sources.names
+
+
+def _advice(report: TaskReport, outcome: CellOutcome) -> str | None:
+    """Return the advice for what has decided the verdict. The `service` probe knows more about causes than a page."""
+    task = report.task
+    observed = _observed(report)
+    if task.verdict is Verdict.FAILED and not (observed and observed.is_failure):
+        diagnoses = report.diagnoses
+        if outcome is CellOutcome.NOT_RECOVERED:  # That matters more than the errors during the fault.
+            diagnoses = tuple(reported for reported in diagnoses if isinstance(reported.diagnosis, _RecoveryDiagnosis))
+        return diagnoses[0].advice if diagnoses else None
+    if task.verdict is Verdict.INCONCLUSIVE and _was_disturbed_by_other_tasks(report):
+        return fixes.run_alone()
+    if observed is None:
+        return None
+    if task.reason_category is ReasonCategory.UNHEALTHY_BASELINE:
+        return observed.advice if observed.cause is ServiceCause.STILL_BROKEN else None
+    if task.verdict in (Verdict.PASSED, Verdict.FAILED):
+        return observed.advice
+    # A fault that could not be injected, or a confounder, is not cured by the advice for what was observed.
+    is_main_reason = bool(task.reasons) and observed.probe in task.reasons[0].probes
+    was_idle = task.reason_category is ReasonCategory.NO_EVIDENCE and observed.cause is ServiceCause.NO_TRAFFIC
+    return observed.advice if observed.result is ServiceResult.UNKNOWN and (is_main_reason or was_idle) else None
+
+
+def _was_disturbed_by_other_tasks(report: TaskReport) -> bool:
+    """Return whether the main reason for the verdict is that the faults of other experiments may explain a breach."""
+    confounders = (reason.facts.get("interference", {}) for reason in report.task.reasons[:1])
+    return any(confounder.get("code") == _OTHER_TASKS_CODE for confounder in confounders)
+
+
+def _has_unchecked_work(position: CellPosition, report: TaskReport, outcome: CellOutcome) -> bool:
+    observed = _observed(report)
+    claims_no_work = outcome in (CellOutcome.NOT_RECOVERED, CellOutcome.UNKNOWN, CellOutcome.NOT_APPLICABLE)
+    if observed is None or claims_no_work or _audit_results(report):
+        return False
+    if position.dependency is None:  # Without a watched dependency, the calls of requests look like those of jobs.
+        return outcome is CellOutcome.RESUMED
+    return observed.has_unchecked_work or observed.result is ServiceResult.RESUMED
+
+
+def _audit_results(report: TaskReport) -> set[bool]:
+    """Return whether each audit has passed, without those that were not decided."""
+    assertions = report.task.service.assertions if report.task.service else ()
+    return {audit.passed for audit in assertions if audit.kind == AssertionKind.AUDIT and audit.passed is not None}
+
+
+def _outage_seconds(position: CellPosition, report: TaskReport) -> float | None:
+    is_long_outage = position.fault is FaultKind.DOWN and position.dependency is not None
+    runs = [run for step in report.task.steps[:1] for run in step.runs if run.active_ms]
+    if report.experiment is None or not (is_long_outage and runs):
+        return None
+    intervals = merge_intervals((run.active_ms, run.faults_ended_ms) for run in runs)
+    seconds = max(end_ms - start_ms for start_ms, end_ms in intervals) / 1000
+    planned_seconds = report.experiment.steps[0].duration_seconds
+    return planned_seconds if seconds > planned_seconds - _LOG_DELAY_SECONDS else max(1, round(seconds))
+
+
+def _why_unknown(report: TaskReport) -> CellFinding:
+    if any(reason.original_code == _STAYED_DOWN_CODE for reason in report.task.reasons):
+        return CellFinding.DEPENDENCY_STAYED_DOWN
+    if report.task.reason_category is ReasonCategory.UNHEALTHY_BASELINE:
+        return CellFinding.SLOW_BEFORE if _was_only_slow(report) else CellFinding.UNHEALTHY_BEFORE
+    observed = _observed(report)
+    if observed and (observed.cause in _SIGNS_OF_STOPPED_WORK or observed.result is ServiceResult.NOT_RECOVERED):
+        return CellFinding.MAY_HAVE_STOPPED
+    has_ended_cleanly = report.task.status is TaskStatus.COMPLETED
+    if has_ended_cleanly and any(reason.original_code == _NO_OPEN_CONNECTION_CODE for reason in report.task.reasons):
+        return CellFinding.NO_OPEN_CONNECTION
+    return CellFinding.INCONCLUSIVE
+
+
+def _was_only_slow(report: TaskReport) -> bool:
+    """Return whether checks failed, and all of them got the right response too late."""
+    failures = [reported.failure for probe in report.probes for reported in probe.failures]
+    causes = [failure.cause if isinstance(failure, SequenceFailed) else failure for failure in failures]
+    return bool(causes) and all(isinstance(cause, SlowResponse) for cause in causes)
+
+
+def _has_switch_errors(report: TaskReport) -> bool:
+    return any(reason.code == _SWITCH_ERRORS_CODE for reason in report.task.reasons)
+
+
+def _judge_passed(position: CellPosition, report: TaskReport) -> tuple[CellOutcome, CellFinding | None]:
+    """Tell a service that was unharmed from one that recovered. Probes also run while they need not pass."""
+    observed = _observed(report)
+    definitions = report.experiment.steady_state if report.experiment else ()
+    instance_names = {probe.name for probe in definitions if probe.source_nodes is SourcePolicy.TARGETS}
+    checks = [probe for probe in report.probes if probe.type != "service"]
+    outside_checks = [probe for probe in checks if probe.name not in instance_names]
+    has_instance_failed = any(_has_failed(report, probe) for probe in checks if probe.name in instance_names)
+    is_instance_cut_off = position.dependency is None
+    if observed and observed.restarts:
+        return CellOutcome.DEGRADED, CellFinding.RESTARTED
+    if observed and observed.cause is ServiceCause.DEPENDENCY_AVOIDED:
+        return CellOutcome.DEGRADED, CellFinding.DEPENDENCY_AVOIDED
+    if any(_has_failed(report, probe) for probe in outside_checks):
+        return CellOutcome.DEGRADED, CellFinding.SLOW_FAILOVER if is_instance_cut_off else None
+    if has_instance_failed:
+        if not is_instance_cut_off:
+            return CellOutcome.DEGRADED, CellFinding.ONLY_INSTANCE_DEGRADED if outside_checks else None
+        # The instance serves these pages and was really gone, so the other instances have taken over.
+        if outside_checks and all(_was_watching(report, probe) for probe in outside_checks):
+            return CellOutcome.SURVIVED, None
+    if observed is None:
+        return CellOutcome.UNKNOWN, CellFinding.NOT_OBSERVED
+    outcome = _OUTCOMES[observed.result]
+    return outcome, CellFinding.INCONCLUSIVE if outcome is CellOutcome.UNKNOWN else None
+
+
+def _has_failed(report: TaskReport, probe: ReportedProbe) -> bool:
+    """Return whether a probe failed a check from the first fault on, other than at the end of a redirect."""
+    task = report.task
+    recovery_ms = task.service.time_to_recovery_ms if task.service else None
+    until_ms = None
+    if _has_switch_errors(report) and recovery_ms is not None and probe.type not in LAGGING_PROBE_TYPES:
+        # A redirect lasts at least until the recovery is confirmed.
+        until_ms = report.faults_ended_ms + recovery_ms + int(1000 * CONFIRMATION_SECONDS)
+    return ProbeState.BAD in _states_since_fault(report, probe, until_ms)
+
+
+def _was_watching(report: TaskReport, probe: ReportedProbe) -> bool:
+    """Return whether a probe had results during the faults, and was never unable to run."""
+    states_during_faults = _states_since_fault(report, probe, report.faults_ended_ms)
+    return ProbeState.OK in states_during_faults and ProbeState.UNKNOWN not in _states_since_fault(report, probe)
+
+
+def _states_since_fault(
+    report: TaskReport, probe: ReportedProbe, until_ms: int | None = None
+) -> set[ProbeState | None]:
+    first = max(0, _first_fault_ms(report) - report.start_ms) // report.interval_ms
+    end = None if until_ms is None else (until_ms - report.start_ms) // report.interval_ms
+    return set(probe.states[first:end])
+
+
+def _first_fault_ms(report: TaskReport) -> int:
+    starts = (run.active_ms for step in report.task.steps for run in step.runs if run.active_ms)
+    return min(starts, default=report.task.started_ms)
+
+
+def _judge_failed(position: CellPosition, report: TaskReport) -> tuple[CellOutcome, CellFinding]:
+    task = report.task
+    observed = _observed(report)
+    # The time to recovery concerns only the faults, and the end of a redirect follows them.
+    if switch := next((reason for reason in task.reasons if reason.original_code == _BROKEN_BY_SWITCH_CODE), None):
+        is_abridged = switch.code != _BROKEN_BY_SWITCH_CODE
+        if is_abridged or switch.facts.get("evidence"):
+            return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
+        return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
+    codes = {reason.original_code for reason in task.reasons}
+    is_healthy_again = task.service is not None and task.service.time_to_recovery_ms is not None
+    if _STUCK_CODE in codes:
+        return (
+            CellOutcome.NOT_RECOVERED,
+            CellFinding.STUCK_UNDER_FAULT if is_healthy_again else CellFinding.STAYED_BROKEN,
+        )
+    missed_deadline = _NOT_RECOVERED_CODE in codes or bool(observed and observed.result is ServiceResult.NOT_RECOVERED)
+    if missed_deadline and not is_healthy_again:
+        return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
+    if missed_deadline or _RECOVERED_LATE_CODE in codes or (observed and observed.cause is ServiceCause.RECOVERED_LATE):
+        return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
+    if False in _audit_results(report):
+        outcome, _ = _judge_passed(position, report)
+        return CellOutcome.DEGRADED if outcome is CellOutcome.SURVIVED else outcome, CellFinding.LOST_WRITES
+    return CellOutcome.DEGRADED if is_healthy_again else CellOutcome.UNKNOWN, CellFinding.REQUESTS_FAILED

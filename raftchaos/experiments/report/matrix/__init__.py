@@ -1,1 +1,0 @@
-"""The dependency matrix of several experiments: `cells` derives it, `text` words it, and `formats` renders reports."""

@@ -1,0 +1,16 @@
+"""The agent: a reconciliation loop, like a Kubernetes controller.
+
+It compares the runs that the replicated state assigns to this node with the runs that are in progress here, and injects
+or reverts faults until they match.
+
+- `agent` executes the loop, `reconcile` makes its decisions, and `run_status` tracks and reports the runs.
+  `start_throttle` avoids asking to start a run when the cluster would refuse.
+- `registration` adds the node to the node registry, `lease_renewer` renews its lease, and `halts` handles halts.
+- `sample_reporter` sends the results of probes to the leader, and `call_timing` adds the times of requests and calls.
+  `service_baselines` passes the records from before a task's faults on to the next task, and `refused_calls` adds the
+  proxies' refusals to them.
+- `hooks` calls a task's hooks, `owned_tasks` cancels the tasks whose owner has ended, and `known_secrets` tracks the
+  values to conceal.
+- `capability_check` asks other nodes whether they can run a task, `revert_check` whether they have reverted their
+  faults, and `state_comparison` whether their states are equal.
+"""

@@ -1,0 +1,88 @@
+"""Checks that a Kubernetes user may access whatever the probes, hooks and loads of their experiment contact.
+
+`raftchaos.faults.kubernetes.authorization` checks the faults. As there, the namespace "" stands for the node itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import Any, Final
+from urllib.parse import urlencode
+
+from raftchaos.common.network.kubernetes import Kubernetes
+from raftchaos.common.schema.base import SpecModel
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.faults.kubernetes.authorization import check_user
+from raftchaos.faults.network import host_resolver
+from raftchaos.probes.catalog import PROBES, probe_type
+from raftchaos.probes.catalog.base import find_hosts
+
+Address = IPv4Address | IPv6Address
+_PASSIVE_PROBE_TYPES: Final = frozenset({"alert", "health", "prometheus", "service", "traffic"})
+"""The probes that contact no workload. They only read data that monitoring or raftchaos has already collected.
+
+A `service` probe is checked on the node, for each instance that it finds (`raftchaos.faults.observation.instances`).
+"""
+
+
+def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) -> None:
+    """Check that the user may access everything that an experiment's loads, hooks and probes contact.
+
+    If a request names neither a host nor a namespace, the user needs access to the node. The probes in
+    `_PASSIVE_PROBE_TYPES` need no permission.
+
+    Raises:
+        Refused: If the user lacks access.
+        NotFound: If a host cannot be resolved.
+        ApiServerFailed: If the Kubernetes API cannot be queried.
+    """
+    # There are two possible restrictions: the rights of a known `user`, or confinement to the namespace
+    # `allowed_namespace` if the user is unknown. If neither applies, there is nothing to check.
+    if experiment.impersonation is None or not (
+        experiment.impersonation.user or experiment.impersonation.allowed_namespace
+    ):
+        return
+    probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
+    requests: list[tuple[type[SpecModel] | None, Mapping[str, Any]]] = [
+        (probe_type(probe.type).parameters if probe.type in PROBES else None, probe.parameters)
+        for probe in probes
+        if probe.type not in _PASSIVE_PROBE_TYPES
+    ]
+    requests += [(type(load.parameters), load.parameters.to_document()) for load in experiment.load]
+    hosts = set[str]()
+    namespaces = set[str]()
+    for parameter_class, parameters in requests:
+        named_hosts = set(find_hosts(parameter_class, parameters))
+        hosts |= named_hosts
+        if not named_hosts:
+            namespaces.add(str(parameters.get("namespace", "")))
+    check_user(server, experiment.impersonation, namespaces | set(_namespaces_of_hosts(server, hosts)))
+
+
+def _namespaces_of_hosts(server: Kubernetes, hosts: Collection[str]) -> Iterator[str]:
+    """Yield the namespaces of the pods and services at the given hosts.
+
+    An address of a node yields "", and an address outside the cluster yields nothing because it needs no permission.
+
+    Raises:
+        NotFound: If a host name cannot be resolved. Such a name is not allowed, because the experiment's author could
+            later point it at any address.
+    """
+    resolved_addresses = [network.network_address for network in host_resolver.resolve_names_blocking(hosts)]
+    addresses = {getattr(address, "ipv4_mapped", None) or address for address in resolved_addresses}
+    for address in addresses:
+        if address.is_loopback or address.is_unspecified:
+            yield ""
+        for pod in server.get(f"/api/v1/pods?{urlencode({'fieldSelector': f'status.podIP={address}'})}")["items"]:
+            if address in _parse_addresses(pod_ip["ip"] for pod_ip in pod["status"].get("podIPs") or ()):
+                yield "" if pod["spec"].get("hostNetwork") else pod["metadata"]["namespace"]
+    services = server.get("/api/v1/services")["items"] if addresses else ()
+    for service in services:
+        if addresses & _parse_addresses(service["spec"].get("clusterIPs") or ()):
+            yield service["metadata"]["namespace"]
+
+
+def _parse_addresses(texts: Iterable[str]) -> set[Address]:
+    # A headless service has the address "None".
+    return {ip_address(text) for text in texts if text != "None"}

@@ -1,0 +1,327 @@
+"""Keeps a running peer's certificates valid, and rotates the cluster's certificate authority (CA).
+
+Every peer trusts the CAs that the replicated state lists, and renews its own certificate before it expires. Each peer
+also reports which CAs it trusts and which CA issued its certificate. *Voters*, the peers that take part in elections,
+additionally fetch the CAs' private keys.
+
+The leader uses the reports to advance a rotation: the new CA starts signing once all peers trust it, and the old CA is
+dropped once all peers have a certificate from the new CA. In the replicated state, `access.signer` is the fingerprint
+of the CA that currently signs, and `access.identities` holds the reports by peer name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from raftchaos.cluster.state_machine.commands import Command, DropAuthority, ReportIdentity, SignWith, TrustAuthority
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.identity.certificates import (
+    CertificateAuthority,
+    certificate_to_pem,
+    cluster_of,
+    key_to_pem,
+    load_certificates,
+)
+from raftchaos.common.records.record import PeerMessage, Texts
+from raftchaos.node.context import PeerContext
+from raftchaos.node.security.identity import PeerIdentity
+from raftchaos.node.wakeups import wait_for_event
+
+LOGGER = logging.getLogger(__name__)
+POLL_INTERVAL_SECONDS: Final = 1.0
+_RESTING_POLL_INTERVAL_SECONDS: Final = 10.0
+_MIN_CHECK_INTERVAL_SECONDS: Final = POLL_INTERVAL_SECONDS / 10  # Lets one check cover a burst of applied commands.
+
+
+class CaKeyRequest(PeerMessage, frozen=True):
+    """A voter's request for the private key of a CA."""
+
+    fingerprint: str
+
+
+class CaKeyResponse(PeerMessage, frozen=True):
+    """The private key of a CA, as PEM."""
+
+    fingerprint: str
+    key: str
+
+
+class CertificateRequest(PeerMessage, frozen=True):
+    """A peer's request for a new certificate. The field `request` holds a certificate signing request as PEM."""
+
+    request: str
+    hosts: Texts
+
+
+class CertificateResponse(PeerMessage, frozen=True):
+    """A signed certificate followed by the certificate of its CA, as PEM."""
+
+    chain: str
+
+
+@functools.lru_cache(maxsize=8)  # The result is cached because this function is called every second.
+def _cluster_of(certificate: str) -> str | None:
+    """Return the ID of the cluster that a PEM certificate belongs to, or None if it names no cluster."""
+    return cluster_of(load_certificates(certificate.encode())[0])
+
+
+class CertificateManager:
+    """The background task that maintains the certificates of a peer that uses TLS."""
+
+    def __init__(self, identity: PeerIdentity, peer: PeerContext, *, is_node: Callable[[str], bool]) -> None:
+        """Register the handlers. `is_node` returns whether a message's sender is the registered node of its name."""
+        self._is_node = is_node
+        self._identity = identity
+        self._peer = peer
+        self._wake = asyncio.Event()
+        self._awaiting_certificate = False
+        self._received_chain: str | None = None
+        self._last_problem: str | None = None
+        self._stale_keys_removed = False
+        peer.bus.register(CaKeyRequest, self._on_key_request)
+        peer.bus.register(CaKeyResponse, self._on_key)
+        peer.bus.register(CertificateRequest, self._on_certificate_request)
+        peer.bus.register(CertificateResponse, self._on_certificate)
+        peer.log.on_applied(self._wake.set)
+
+    async def run(self) -> None:
+        """Check the certificates whenever Raft commands are applied, and also at intervals, until cancelled."""
+        while True:
+            self._wake.clear()
+            try:
+                await self._reconcile()
+            except Exception as error:  # noqa: BLE001 - certificates last for days, so the peer can keep running
+                self._log_problem(str(error) or type(error).__name__, None if _is_expected(error) else error)
+            else:
+                self._log_problem(None)
+            next_check_at = self._peer.clock.boot() + _MIN_CHECK_INTERVAL_SECONDS
+            is_resting = self._peer.activity.is_resting and self._last_problem is None
+            await wait_for_event(self._wake, _RESTING_POLL_INTERVAL_SECONDS if is_resting else POLL_INTERVAL_SECONDS)
+            await asyncio.sleep(max(0.0, next_check_at - self._peer.clock.boot()))
+
+    def _log_problem(self, problem: str | None, unexpected_error: BaseException | None = None) -> None:
+        """Log a problem unless it is the same as the last one. `unexpected_error` is logged with its traceback."""
+        if problem and problem != self._last_problem:
+            LOGGER.warning("cannot update this peer's certificates: %s", problem, exc_info=unexpected_error)
+        self._last_problem = problem
+
+    async def _reconcile(self) -> None:
+        """Bring this peer's trusted CAs, CA keys and certificate up to date.
+
+        `self._identity.fingerprint` is the fingerprint of the CA that issued this peer's certificate.
+        """
+        if self._identity.uses_external_ca:
+            await asyncio.to_thread(self._identity.reload_if_changed)
+            return
+        if not self._peer.log.status().ready:
+            # This peer has not caught up with the Raft log, so its replicated state may be older than its certificate
+            # files and must not overwrite them.
+            if self._identity.renewal_due():
+                await self._renew(self._identity.fingerprint)
+            return
+        access = self._peer.state.access
+        if not self._state_has_cluster_ca():
+            await self._publish_first_ca()
+            return
+        trusted_cas = {fingerprint: authority.certificate for fingerprint, authority in access.authorities.items()}
+        if not self._identity.trusts_exactly(trusted_cas) and await asyncio.to_thread(
+            self._identity.set_trusted, trusted_cas
+        ):
+            LOGGER.info("this peer now trusts the CAs %s", ", ".join(fingerprint[:16] for fingerprint in trusted_cas))
+        # Before a restart, this peer may have stored the key of a CA that the cluster never came to trust.
+        if not self._stale_keys_removed:
+            self._identity.folder.prune_authority_keys(self._identity.folder.authorities())
+            self._stale_keys_removed = True
+        missing_key_fingerprints = self._fetch_keys(list(trusted_cas))
+        if self._identity.renewal_due() or self._identity.fingerprint != access.signer:
+            await self._renew(access.signer)
+        await self._report(missing_key_fingerprints)
+        if self._peer.log.status().leader_ready and len(trusted_cas) > 1:
+            await self._advance_rotation()
+
+    # ---- The first CA
+
+    def _state_has_cluster_ca(self) -> bool:
+        """Return whether the replicated state contains a CA of this cluster."""
+        authorities = self._peer.state.access.authorities
+        return any(_cluster_of(authority.certificate) == self._identity.cluster for authority in authorities.values())
+
+    async def _publish_first_ca(self) -> None:
+        """If this peer is the leader, propose adding the CA that it created to the replicated state."""
+        authority = self._identity.ca_with_key()
+        if authority is not None and self._peer.log.status().leader_ready:
+            certificate = certificate_to_pem(authority.certificate).decode()
+            await self._propose(TrustAuthority(authority.fingerprint, certificate, replaces_all=True))
+
+    # ---- CA keys, which only voters receive, and only over Raft connections
+
+    def has_ca_key(self) -> bool:
+        """Return whether this peer has the key of the CA that signs, or needs none because the CA is external."""
+        if self._identity.uses_external_ca:
+            return True
+        try:
+            return self._identity.ca_with_key(self._peer.state.access.signer) is not None
+        except (RaftchaosError, OSError) as error:
+            self._log_problem(str(error))
+            return False
+
+    def delete_keys_if_demoted(self) -> None:
+        """Delete the CA keys of a peer that has just handed over its vote, and may never start again."""
+        if self._identity.name in self._peer.log.status().observers:
+            self.delete_keys()
+
+    def delete_keys(self) -> None:
+        """Delete this peer's copies of the CA keys. A failure is only logged."""
+        if self._identity.uses_external_ca:
+            return
+        try:
+            self._identity.folder.prune_authority_keys()
+        except (RaftchaosError, OSError) as error:
+            LOGGER.warning("cannot delete the CA's key in %s: %s", self._identity.folder.path, error)
+
+    def _fetch_keys(self, trusted_fingerprints: list[str]) -> list[str]:
+        """Request the CA keys that this peer lacks, and return the fingerprints of those CAs.
+
+        A peer that is not a voter deletes its CA keys instead, and returns an empty list.
+        """
+        if self._identity.name not in self._peer.log.status().quorum.voters:
+            self._identity.folder.prune_authority_keys()
+            return []
+        missing_key_fingerprints = [
+            fingerprint for fingerprint in trusted_fingerprints if self._identity.ca_with_key(fingerprint) is None
+        ]
+        for fingerprint in missing_key_fingerprints:
+            self._broadcast(CaKeyRequest(fingerprint))
+        return missing_key_fingerprints
+
+    def _broadcast(self, message: PeerMessage) -> None:
+        for name in self._peer.log.status().quorum.reachable:
+            if name != self._identity.name:
+                self._peer.bus.send(name, message)
+
+    def _on_key_request(self, sender: str, request: CaKeyRequest) -> None:
+        is_voter = sender in self._peer.log.status().quorum.voters and self._is_node(sender)
+        if not is_voter or self._identity.uses_external_ca:
+            LOGGER.warning("refused to send the CA's key to %s: it is not a voter, or the CA is external", sender)
+            return
+        authority = self._identity.ca_with_key(request.fingerprint)
+        if authority is not None:
+            self._peer.bus.send(sender, CaKeyResponse(authority.fingerprint, key_to_pem(authority.key).decode()))
+
+    def _on_key(self, sender: str, response: CaKeyResponse) -> None:
+        fingerprint = response.fingerprint
+        trusted_ca = self._peer.state.access.authorities.get(fingerprint)
+        if trusted_ca is None or self._identity.uses_external_ca or self._identity.ca_with_key(fingerprint) is not None:
+            return
+        if self._identity.name not in self._peer.log.status().quorum.voters:
+            return  # This peer was demoted after it had asked.
+        try:
+            certificate = load_certificates(trusted_ca.certificate.encode())[0]
+            authority = CertificateAuthority.load(certificate, response.key.encode(), f"the response of {sender}")
+            self._identity.folder.write_authority(authority)
+        except RaftchaosError as error:
+            LOGGER.warning("cannot use the CA's key from %s: %s", sender, error)
+            return
+        LOGGER.info("received the key of the CA %s from %s", fingerprint[:16], sender)
+        self._wake.set()
+
+    # ---- This peer's certificate
+
+    async def _renew(self, signer: str) -> None:
+        """Take the next step toward a new certificate from the CA whose fingerprint is `signer`.
+
+        If this peer has the CA's key, it signs the certificate itself. Otherwise it requests a certificate from the
+        other peers, and a later call installs the certificate that they send.
+        """
+        authority = self._identity.ca_with_key(signer)
+        if authority is not None:
+            await asyncio.to_thread(self._identity.renew, authority)
+        elif self._received_chain:
+            chain = self._received_chain
+            self._received_chain = None
+            await asyncio.to_thread(self._identity.install_certificate, chain)
+            LOGGER.info("received a new certificate")
+        else:
+            self._awaiting_certificate = True
+            self._broadcast(CertificateRequest(self._identity.certificate_request(), tuple(self._identity.hosts)))
+
+    def _on_certificate_request(self, sender: str, request: CertificateRequest) -> None:
+        """Sign a certificate for the sender. Its identity comes from the connection, not from the request."""
+        node = self._peer.state.nodes.get(sender)
+        authority = self._identity.ca_with_key(self._peer.state.access.signer)
+        if node is None or not self._is_node(sender) or authority is None or self._identity.uses_external_ca:
+            return
+        try:
+            chain = self._identity.sign(authority, request.request, sender, node.data_directory_id, request.hosts)
+        except RaftchaosError as error:
+            LOGGER.warning("cannot sign a certificate for %s: %s", sender, error)
+            return
+        self._peer.bus.send(sender, CertificateResponse(chain))
+
+    def _on_certificate(self, sender: str, response: CertificateResponse) -> None:
+        """Accept the first valid certificate. Several peers may respond, and some of them late."""
+        if not self._awaiting_certificate:
+            return
+        try:
+            self._identity.verify_chain(response.chain, self._identity.folder.authorities())
+        except RaftchaosError as error:
+            LOGGER.warning("cannot use the certificate from %s: %s", sender, error)
+            return
+        self._awaiting_certificate = False
+        self._received_chain = response.chain
+        self._wake.set()
+
+    async def _report(self, missing_keys: list[str]) -> None:
+        """Report which CAs this peer trusts and which CA issued its certificate, unless the last report is current.
+
+        Args:
+            missing_keys: The fingerprints of the CAs whose keys this voter has not received yet.
+        """
+        state = self._peer.state
+        name = self._identity.name
+        last_report = state.access.identities.get(name)
+        # A voter reports that it trusts a CA only once it has the CA's key. The CA therefore starts signing only when
+        # all voters hold its key.
+        trusted_fingerprints = sorted(
+            fingerprint for fingerprint in state.access.authorities if fingerprint not in missing_keys
+        )
+        issuer = self._identity.fingerprint
+        is_up_to_date = (
+            last_report is not None
+            and list(last_report.trusted_fingerprints) == trusted_fingerprints
+            and last_report.issuer == issuer
+        )
+        if self._peer.node is not None and not is_up_to_date:
+            await self._propose(ReportIdentity(name, self._peer.incarnation, trusted_fingerprints, issuer))
+
+    # ---- CA rotation
+
+    async def _advance_rotation(self) -> None:
+        state = self._peer.state
+        access = state.access
+        newest_fingerprint = list(access.authorities)[-1]
+        reports = [access.identities.get(name) for name in state.nodes]
+        if access.signer != newest_fingerprint:
+            is_trusted_by_all = all(
+                report is not None and newest_fingerprint in report.trusted_fingerprints for report in reports
+            )
+            if is_trusted_by_all and self._identity.ca_with_key(newest_fingerprint) is not None:
+                await self._propose(SignWith(newest_fingerprint))
+        elif all(report is not None and report.issuer == newest_fingerprint for report in reports):
+            for old_fingerprint in [
+                fingerprint for fingerprint in access.authorities if fingerprint != newest_fingerprint
+            ]:
+                await self._propose(DropAuthority(old_fingerprint))
+
+    async def _propose(self, command: Command) -> None:
+        outcome = await self._peer.propose(command)
+        if not outcome.result.get("ok"):
+            LOGGER.debug("%s was declined: %s", command.kind, outcome.result.get("error"))
+
+
+def _is_expected(error: Exception) -> bool:
+    return isinstance(error, RaftchaosError | OSError)

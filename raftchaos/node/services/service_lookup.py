@@ -1,0 +1,320 @@
+"""Looks up the nodes that run the services of a task, at its submission."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.admission.admission import check_environment
+from raftchaos.cluster.state.registry import Node, NodeStatus
+from raftchaos.cluster.state.results import raise_for_result
+from raftchaos.cluster.state.targeting import matches
+from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
+from raftchaos.common.hints import InspectWith
+from raftchaos.common.records.record import PeerMessage
+from raftchaos.common.text import join_names
+from raftchaos.experiments.resolved import OnNoTargets, ResolvedOrchestration
+from raftchaos.experiments.statuses import CoordinationMode
+from raftchaos.faults.discovery.truncation import truncate_inventory
+from raftchaos.faults.results.inventory import NodeInventory, ServiceKind
+from raftchaos.faults.selection.lookup import find_instances, omitted_name, unknown_name
+from raftchaos.node.context import PeerContext
+from raftchaos.node.kubernetes.workload_targets import target_workloads
+from raftchaos.probes.spec.resolved import ResolvedProbe, SourcePolicy
+
+TIMEOUT_SECONDS: Final = 4.0
+"""The time for the nodes to list their services."""
+_FRESH_SECONDS: Final = 0.9
+"""Submissions share an answer for this long, and a node is not asked more often."""
+_MAX_AGE_SECONDS: Final = 30.0
+"""A silent node's last answer is used for this long, by which time the cluster has found out whether it has failed."""
+_REFRESH_WAIT_SECONDS: Final = 1.0
+"""How long a lookup waits for a node whose earlier answer it can use instead."""
+_POLL_SECONDS: Final = 0.03
+_READING_PAUSE_SECONDS: Final = 0.25
+"""The pause after each reading of this node, which bounds its load however many nodes ask."""
+
+log = logging.getLogger(__name__)
+
+
+def live_nodes(nodes: Mapping[str, Node], environment: str) -> list[str]:
+    """Return the nodes that have not failed, and on which the names in the tasks of an environment are looked up."""
+    return [name for name, node in nodes.items() if node.serves(environment) and node.status is not NodeStatus.FAILED]
+
+
+def with_service_nodes(
+    orchestration: ResolvedOrchestration, nodes: Mapping[str, Node], inventories: Mapping[str, NodeInventory]
+) -> ResolvedOrchestration:
+    """Return the experiment with the nodes that run all of its services, or with the rules for their pods.
+
+    Only the nodes that the experiment may target decide. The others merely help to explain a refusal.
+
+    Args:
+        inventories: The inventories of those `live_nodes` that have answered.
+
+    Raises:
+        NotFound: A name is unknown, or a node that may be a target has omitted the services of that name.
+        NodeTooSlow: A node that may be a target has not answered, or is degraded.
+        Refused: A name is ambiguous, or none of the experiment's nodes runs all services and it may not be skipped.
+    """
+    _check_environment(orchestration, nodes)
+    eligible = _eligible_nodes(orchestration, nodes)
+    candidates = {node for node in eligible if nodes[node].schedulable}
+    searched = {
+        node: inventories[node] for node in eligible if _lists_all(inventories.get(node), orchestration.services)
+    }
+    unknown = candidates - searched.keys()
+    workloads = {}
+    has_only_full_names = True
+    for name in orchestration.services:
+        instances = find_instances(name, list(searched.values()))
+        if instances and instances[0].kind is ServiceKind.WORKLOAD:
+            workloads[name] = instances[0].name
+        has_only_full_names &= bool(instances) and instances[0].name == name
+        candidates &= {node for node, inventory in searched.items() if set(instances) & set(inventory.services)}
+    # On a node that has not listed its services, an alias could stand for another service.
+    can_do_without_unknown = has_only_full_names and (bool(workloads) or _are_enough(candidates, orchestration))
+    if unknown and not can_do_without_unknown:
+        raise _unknown_services(sorted(unknown), inventories, orchestration.services)
+    if workloads:
+        return target_workloads(orchestration, workloads)
+    if not candidates and orchestration.on_no_targets is not OnNoTargets.SKIP:
+        if degraded := [node for node in eligible if _is_degraded_host(nodes[node], inventories, orchestration)]:
+            raise NodeTooSlow(f"no target node is available, because the heartbeats of {join_names(degraded)} are late")
+        raise _no_target(orchestration, nodes, inventories)
+    return replace(orchestration, service_nodes=tuple(sorted(candidates)))
+
+
+def _is_degraded_host(
+    node: Node, inventories: Mapping[str, NodeInventory], orchestration: ResolvedOrchestration
+) -> bool:
+    """Return whether a node is degraded, and runs all services of the experiment as far as is known."""
+    if node.status is not NodeStatus.DEGRADED:
+        return False
+    inventory = inventories.get(node.name)
+    return inventory is None or all(find_instances(name, [inventory]) for name in orchestration.services)
+
+
+def with_probe_nodes(
+    orchestration: ResolvedOrchestration, inventories: Mapping[str, NodeInventory], asked_nodes: Sequence[str]
+) -> ResolvedOrchestration:
+    """Return the experiment with the nodes among which each `service` probe with `from: one` can find its service.
+
+    Raises:
+        NodeTooSlow: Only a node that was asked, but has not answered, may run the service.
+        Refused: No node runs the service.
+    """
+    probes = list(orchestration.steady_state)
+    for index, probe in enumerate(probes):
+        if _watches_any_instance(probe):
+            name = probe.parameters["service"]
+            running = [
+                node
+                for node, inventory in inventories.items()
+                if any(service.has_name(name) for service in inventory.services)
+            ]
+            if not running and (silent := [node for node in asked_nodes if node not in inventories]):
+                raise NodeTooSlow(silence(silent).message)
+            if not running:
+                raise Refused(
+                    f"no node runs the service {name}, which the probe {probe.name!r} watches",
+                    hint=InspectWith("raftchaos discover", "the services and their dependencies"),
+                )
+            probes[index] = replace(probe, preferred_nodes=tuple(sorted(running)))
+    return replace(orchestration, steady_state=tuple(probes))
+
+
+def _watches_any_instance(probe: ResolvedProbe) -> bool:
+    return probe.type == "service" and probe.source_nodes is SourcePolicy.ONE
+
+
+def _eligible_nodes(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> list[str]:
+    return [
+        name for name in live_nodes(nodes, orchestration.environment) if matches(nodes[name], orchestration.targets)
+    ]
+
+
+def _check_environment(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> None:
+    """Raise admission's refusal if the experiment can only mean nodes of another environment, which are not asked."""
+    matching = tuple(name for name, node in nodes.items() if node.schedulable and matches(node, orchestration.targets))
+    if orchestration.targets.names or not _eligible_nodes(orchestration, nodes):
+        for refusal in check_environment(dict(nodes), matching, orchestration):
+            raise_for_result(refusal)
+
+
+def _lists_all(inventory: NodeInventory | None, names: Sequence[str]) -> bool:
+    return inventory is not None and not any(map(inventory.may_omit, names))
+
+
+def _are_enough(candidates: Collection[str], orchestration: ResolvedOrchestration) -> bool:
+    """Return whether the experiment asks for a number of nodes, and can choose them among the candidates."""
+    count = orchestration.targets.count
+    if count is None or orchestration.targets.names or orchestration.mode is CoordinationMode.PEER_TO_PEER:
+        return False
+    return len(candidates) >= count
+
+
+def _unknown_services(
+    nodes: Sequence[str], inventories: Mapping[str, NodeInventory], names: Sequence[str]
+) -> NotFound | NodeTooSlow:
+    if silent := [node for node in nodes if node not in inventories]:
+        return NodeTooSlow(silence(silent).message)
+    inventory = inventories[nodes[0]]
+    return omitted_name(next(filter(inventory.may_omit, names)), inventory)
+
+
+def silence(nodes: Sequence[str]) -> NotFound:
+    """Return the error for nodes that have not listed their services in time."""
+    return NotFound(
+        f"the services of {join_names(list(nodes))} could not be listed within {TIMEOUT_SECONDS:g} s",
+        hint=InspectWith("raftchaos discover", "what each node reports"),
+    )
+
+
+def _no_target(
+    orchestration: ResolvedOrchestration, nodes: Mapping[str, Node], inventories: Mapping[str, NodeInventory]
+) -> NotFound | Refused:
+    """Return the error that says where the services run instead."""
+    all_services = [service for inventory in inventories.values() for service in inventory.services]
+    places = []
+    for name in orchestration.services:
+        running = [
+            node for node, inventory in inventories.items() if any(local.has_name(name) for local in inventory.services)
+        ]
+        if not running:
+            environments = other_environments(nodes.values(), orchestration.environment)
+            return unknown_name(f"no node runs the service {name}", name, all_services, environments)
+        places.append(f"{name} runs on {join_names(sorted(running))}")
+    return Refused(
+        f"no available target node runs {' and '.join(orchestration.services)}: {'; '.join(places)}",
+        hint="correct targetNodes, and write separate experiments for services on different nodes",
+    )
+
+
+def other_environments(nodes: Iterable[Node], environment: str) -> list[str]:
+    """Return the environments of the nodes that do not count for the tasks of this one."""
+    return sorted({node.environment for node in nodes if not node.serves(environment)})
+
+
+class InventoryRequest(PeerMessage, frozen=True):
+    """A request for the inventory of the node `to`."""
+
+    requester: str
+    to: str
+
+
+class InventoryResponse(PeerMessage, frozen=True):
+    """The names and addresses of the services of `node`."""
+
+    node: str
+    to: str
+    inventory: NodeInventory
+
+
+class _Answer(NamedTuple):
+    received_at: float
+    inventory: NodeInventory
+
+
+class ServiceLookup:
+    """Exchanges inventories with the other peers on demand. The leader relays between peers that are not connected."""
+
+    def __init__(self, peer: PeerContext, read_inventory: Callable[[], NodeInventory]) -> None:
+        """Create the lookup. `read_inventory` returns the inventory of this node, and blocks."""
+        self._peer = peer
+        self._read_inventory = read_inventory
+        self._answers: dict[str, _Answer] = {}
+        self._asked_at: dict[str, float] = {}
+        self._requesters: set[str] = set()
+        self._has_requesters = asyncio.Event()
+        peer.bus.register(InventoryRequest, self._on_request)
+        peer.bus.register(InventoryResponse, self._on_response)
+
+    async def resolve_nodes(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
+        """Return the experiment with the nodes that run its services now. Raises `Refused`."""
+        nodes = self._peer.state.nodes
+        asked = live_nodes(nodes, orchestration.environment)
+        if any(map(_watches_any_instance, orchestration.steady_state)):
+            orchestration = with_probe_nodes(orchestration, await self._collect(asked, awaited=asked), asked)
+        if not orchestration.services or orchestration.targets_pods:
+            return orchestration
+        inventories = await self._collect(asked, awaited=_eligible_nodes(orchestration, nodes))
+        try:
+            return with_service_nodes(orchestration, self._peer.state.nodes, inventories)
+        except NotFound as error:
+            raise Refused(error.message, hint=error.hint) from None
+
+    async def run(self) -> None:
+        """Answer requests until cancelled. All requests that are waiting share one reading."""
+        loop = asyncio.get_running_loop()
+        thread = ThreadPoolExecutor(1, "inventory")
+        try:
+            while await self._has_requesters.wait():
+                try:
+                    inventory = await loop.run_in_executor(thread, lambda: for_other_nodes(self._read_inventory()))
+                except Exception:  # The reading depends on other programs, which must not be able to stop the peer.
+                    log.exception("could not list the services of this node")
+                else:
+                    self._answers[self._peer.name] = _Answer(time.monotonic(), inventory)
+                    for requester in self._requesters - {self._peer.name}:
+                        response = InventoryResponse(self._peer.name, requester, inventory)
+                        self._peer.bus.send_or_relay(requester, response)
+                self._requesters.clear()
+                self._has_requesters.clear()
+                await asyncio.sleep(_READING_PAUSE_SECONDS)
+        finally:
+            thread.shutdown(wait=False)
+
+    async def _collect(self, nodes: Sequence[str], *, awaited: Sequence[str]) -> dict[str, NodeInventory]:
+        """Return the inventory of each node that answers. Only those in `awaited` are given the full timeout."""
+        started_at = time.monotonic()
+        for removed_node in self._asked_at.keys() - self._peer.state.nodes.keys():
+            del self._asked_at[removed_node]
+            self._answers.pop(removed_node, None)
+        while outdated := self._silent_since(started_at - _FRESH_SECONDS, nodes):
+            lacks_answer = bool(self._silent_since(started_at - _MAX_AGE_SECONDS, awaited))
+            if time.monotonic() - started_at > (TIMEOUT_SECONDS if lacks_answer else _REFRESH_WAIT_SECONDS):
+                break
+            for node in outdated:
+                self._ask(node)
+            await asyncio.sleep(_POLL_SECONDS)
+        silent = self._silent_since(started_at - _MAX_AGE_SECONDS, nodes)
+        return {node: replace(self._answers[node].inventory, node=node) for node in nodes if node not in silent}
+
+    def _silent_since(self, moment: float, nodes: Sequence[str]) -> list[str]:
+        return [node for node in nodes if node not in self._answers or self._answers[node].received_at < moment]
+
+    def _ask(self, node: str) -> None:
+        if node in self._asked_at and time.monotonic() - self._asked_at[node] < _FRESH_SECONDS:
+            return
+        self._asked_at[node] = time.monotonic()
+        request = InventoryRequest(self._peer.name, node)
+        if node == self._peer.name:
+            self._on_request(node, request)
+        else:
+            self._peer.bus.send_or_relay(node, request)
+
+    def _on_request(self, sender: str, message: InventoryRequest) -> None:
+        if message.to != self._peer.name:
+            self._peer.bus.relay(message.to, message)
+        elif message.requester in self._peer.state.nodes:
+            self._requesters.add(message.requester)
+            self._has_requesters.set()
+
+    def _on_response(self, sender: str, message: InventoryResponse) -> None:
+        if message.to != self._peer.name:
+            self._peer.bus.relay(message.to, message)
+        elif message.node in self._asked_at:
+            self._answers[message.node] = _Answer(time.monotonic(), message.inventory)
+
+
+def for_other_nodes(inventory: NodeInventory) -> NodeInventory:
+    """Truncate an inventory and leave out what only its node needs, since the message shares a connection with Raft."""
+    services = (replace(service, pids=(), user_ids=(), cgroups=(), container_ids=()) for service in inventory.services)
+    return truncate_inventory(replace(inventory, services=tuple(services)))

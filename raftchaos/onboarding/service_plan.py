@@ -1,0 +1,101 @@
+"""The facts about a running service and its dependencies that `init --service` has from discovery and the user."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.faults.results.service_map import MappedService
+from raftchaos.faults.spec.traffic_access import Consent
+from raftchaos.onboarding.http_request import Json
+
+STEP_SECONDS: Final = 15
+"""The usual length of a fault: three times the outage that a probe tolerates, so that a longer one is certain."""
+OUTAGE_SECONDS: Final = 65
+"""The usual length of the long outage. Many clients give up reconnecting after a minute or less."""
+ERROR_FAULTS: Final[Mapping[str | None, tuple[str, Json]]] = {
+    "http": ("http_error", {"statusCode": 503}),
+    "redis": ("redis_error", {"error": "loading"}),
+    "postgresql": ("postgresql_error", {"error": "query_canceled", "match": {"query": "*"}}),
+    "mysql": ("mysql_error", {"error": "interrupted", "match": {"query": "*"}}),
+    "mongodb": ("mongodb_error", {"error": "max_time_expired"}),
+    "amqp": ("amqp_error", {"error": "connection_close"}),
+    "kafka": ("kafka_error", {"error": "not_leader_or_follower"}),
+}
+"""The fault and its parameters for each protocol. These errors reach reads too, and discard no data unnoticed."""
+READ_ONLY_FAULTS: Final[Mapping[str | None, tuple[str, str]]] = {
+    "redis": ("redis_error", "readonly"),
+    "postgresql": ("postgresql_error", "read_only_sql_transaction"),
+    "mysql": ("mysql_error", "read_only"),
+}
+"""The fault and the error of a demoted primary, for each protocol whose clients do not discover the new one."""
+_PROTOCOLS_WITH_OPTIONAL_TLS: Final = ("postgresql", "mysql")
+
+
+class Dependency(NamedTuple):
+    """A server that the service calls."""
+
+    name: str
+    """The name of its service, or HOST:PORT."""
+    protocol: str | None
+    """The protocol whose errors it gets. Its other ports may have other protocols."""
+    node: str
+    """The node on which the service gets the faults."""
+    is_optional: bool = False
+    speaks_http: bool = False
+    """Whether all calls to it were observed to be HTTP, or the user has said so."""
+    server_nodes: tuple[str, ...] = ()
+    """The nodes on which the dependency itself runs."""
+    has_open_connections: bool = True
+    """Whether the service had a connection to it open when the discovery ended."""
+    kind: ServiceKind | None = None
+    """What runs the dependency, or None if no node does."""
+    restart_command: tuple[str, ...] = ()
+    """The command from the peer's plug-in folder that restarts it, if the user has given one."""
+    host_name: str | None = None
+    """The name by which the service finds it in DNS, if a lookup was seen or the user has given it."""
+    is_system_program: bool = False
+    """Whether it belongs to the platform. A restart of Docker, for one, would take down every container."""
+
+    @property
+    def can_be_restarted(self) -> bool:
+        """Whether something is known to start it again. A system program is restarted only by the user's command."""
+        has_supervisor = self.kind not in (None, ServiceKind.PROGRAM)
+        return bool(self.restart_command) or (has_supervisor and not self.is_system_program)
+
+    @property
+    def has_error_fault(self) -> bool:
+        """Whether raftchaos can imitate the errors of its protocol."""
+        return self.protocol in ERROR_FAULTS
+
+    @property
+    def relevant_consents(self) -> tuple[Consent, ...]:
+        """The consents that injecting these errors may need."""
+        if self.protocol in _PROTOCOLS_WITH_OPTIONAL_TLS:
+            return Consent.CLOSE_DATABASE_CONNECTIONS, Consent.DISABLE_TLS
+        return (Consent.CLOSE_DATABASE_CONNECTIONS,) if self.has_error_fault and not self.speaks_http else ()
+
+
+class ServicePlan(NamedTuple):
+    """Everything that determines the experiments of a service."""
+
+    service: MappedService
+    dependencies: Sequence[Dependency]
+    has_application: bool
+    """Whether there is an Application document with requests to probe."""
+    objectives: Sequence[str] = ()
+    consents: frozenset[Consent] = frozenset()
+    instance_parameters: Mapping[str, Json] = {}
+    """For a node, the parameters with which an `http` probe reaches the instance there."""
+    environments: Mapping[str, str] = {}
+    """The environment of each node that is restricted to one."""
+    step_seconds: int = STEP_SECONDS
+    audit_load: Json | None = None
+    """The load that queues jobs and looks for lost ones, if the user has described one."""
+    outage_seconds: int | None = None
+    """The length of the long outage, if the user has chosen one."""
+
+    def missing_consents(self, dependency: Dependency) -> list[Consent]:
+        """Return the consents that a dependency's errors may need, and that the user has not given."""
+        return [consent for consent in dependency.relevant_consents if consent not in self.consents]

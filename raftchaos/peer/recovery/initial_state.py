@@ -1,0 +1,120 @@
+"""Turns a backup into the initial state of a new cluster, removing everything tied to the old cluster's nodes."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state import run_reasons
+from raftchaos.cluster.state.access import Access
+from raftchaos.cluster.state.autopilot import AutopilotState
+from raftchaos.cluster.state.dedup import ResultCache
+from raftchaos.cluster.state.evaluation import Evaluation
+from raftchaos.cluster.state.progress import Progress
+from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
+from raftchaos.cluster.state_machine import commands, snapshot
+from raftchaos.cluster.state_machine.apply import objectives, outbox, reverts
+from raftchaos.cluster.state_machine.apply.tasks import finish, stop_redirects, wind_down
+from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
+from raftchaos.common.records.record import pack
+from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.reasons.execution import RestoredFromBackup
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.leader.planning.ending import summarize
+from raftchaos.leader.planning.summarizing import fit_summary
+
+_RESTORED_EXPLANATION: Final = Explanation.of(None, RestoredFromBackup())
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredState:
+    """The initial state of a new cluster, and what was removed to produce it."""
+
+    state: bytes
+    """The encoded snapshot."""
+    index: int
+    """The Raft index of the new snapshot, which is one more than the backup's index."""
+    ended_tasks: tuple[str, ...]
+    """The IDs of the tasks that were unfinished."""
+    dropped_nodes: tuple[str, ...]
+    """The names of the old cluster's nodes."""
+    suspended_schedules: tuple[str, ...]
+    """The names of the schedules that were active."""
+    missing_secrets: dict[str, list[str]]
+    """The names of the secret values that the backup has left out, for each schedule that needs some."""
+    unconfirmed_faults: tuple[UnconfirmedFault, ...]
+    """The faults that may have been active at the time of the backup."""
+
+
+def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
+    """Return the initial state of a new cluster, given a snapshot of an old one.
+
+    All nodes, access tokens and certificate authorities are dropped. An unfinished task ends as halted, unless it was
+    already ending with another status. The finished tasks, the results of cells, the halts in effect and the IDs of
+    earlier tasks are kept. The audit trail continues from the position that the backup records.
+
+    Faults whose revert the backup does not show stay listed, as those of removed nodes. Schedules are suspended,
+    because the new cluster would otherwise inject faults before anyone has looked at it. Objectives only read, so
+    they continue, except for those that were saved with a token.
+
+    Raises:
+        ValueError: If the snapshot is invalid.
+    """
+    backup = snapshot.unpack(data)
+    index = backup.applied_index + 1
+    transaction = Transaction(backup.state, EntryContext(index, wall_ms, 0))
+    for task_id, encoded in backup.state.finished_tasks.items():
+        # The summary of an earlier release may be larger in this release's encoding.
+        transaction.finished_tasks.put(task_id, pack(fit_summary(decode_summary(encoded))))
+    unfinished_task_ids = tuple(sorted(transaction.tasks))
+    for task_id in unfinished_task_ids:
+        _halt_task(transaction, task_id)
+    node_names = tuple(sorted(transaction.nodes))
+    for name in node_names:
+        transaction.nodes.drop(name)
+        reverts.mark_node_removed(transaction, name)
+    schedule_names = tuple(sorted(name for name, schedule in transaction.schedules.items() if not schedule.suspended))
+    for name in schedule_names:
+        transaction.schedules.put(name, replace(transaction.schedules[name], suspended=True))
+    outbox.drop_unknown_receivers(transaction)
+    # The new cluster has no term and no leader yet.
+    transaction.leadership = (0, "", 0)
+    transaction.access = Access()
+    transaction.autopilot = AutopilotState(settings=backup.state.autopilot.settings)
+    objectives.reassign(transaction)
+    state = transaction.commit()
+    encoded_state = snapshot.pack(snapshot.Snapshot(index, state, ResultCache(), backup.last_audited_index))
+    return RestoredState(
+        state=encoded_state,
+        index=index,
+        ended_tasks=unfinished_task_ids,
+        dropped_nodes=node_names,
+        suspended_schedules=schedule_names,
+        missing_secrets={
+            name: schedule.orchestration.missing_secrets
+            for name, schedule in sorted(state.schedules.items())
+            if schedule.orchestration.missing_secrets
+        },
+        unconfirmed_faults=unconfirmed_faults(state),
+    )
+
+
+def _halt_task(transaction: Transaction, task_id: str) -> None:
+    """Finish a task as if the cluster had been halted and all its nodes had failed."""
+    task = transaction.tasks[task_id]
+    if task.status is not TaskStatus.REVERTING:
+        wind_down(transaction, task, commands.Halt.kind, TaskStatus.HALTED, _RESTORED_EXPLANATION, run_reasons.HALTED)
+    stop_redirects(transaction, task_id, commands.Halt.kind)
+    for run in transaction.runs_of(task_id):
+        if run.live:
+            transaction.transition_run(
+                run, commands.NodeFailed.kind, RunStatus.INTERRUPTED, reason=run_reasons.NODE_FAILED
+            )
+            reverts.record_lost_run(transaction, run)
+    progress = Progress(transaction.tasks[task_id], transaction.runs_of(task_id))
+    finish(transaction, summarize(progress, Evaluation(), transaction.context.wall_ms))

@@ -1,0 +1,538 @@
+"""The rules for a service's work, as far as the sizes of its messages show it. They also hold under TLS.
+
+A *stream* is one direction of a link. A *kind* is the messages of about one size in one stream, which tells jobs from
+heartbeats. Kinds are measured in *busy slots*, the half seconds in which they occur, so that a burst counts once.
+
+Only the total silence of a steady kind shows that work has stopped. A lower rate never counts, because no threshold
+separates it from the chance variation of real traffic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from raftchaos.cluster.state.damage import StoppedWork
+from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.probes.results.service_activity import LinkRole, MessageCount, size_class, smallest_size
+from raftchaos.verdicts.evaluation.service.records import (
+    SECOND_MS,
+    Evidence,
+    Expectations,
+    FaultPeriod,
+    PeriodKind,
+    Recovery,
+    Second,
+    between,
+    is_observed,
+)
+
+_SLOT_MS: Final = 500
+_STEADY_SLOTS: Final = 8
+_GAPS_PER_BASELINE: Final = 3.5
+"""A steady kind has no gap longer than the baseline divided by this."""
+_MAX_CLASS_GAP: Final = 2
+"""Size classes that are at most this far apart belong to one kind."""
+_ALL_CLASSES: Final = frozenset(range(size_class(2**16) + 1))
+_PING_CLASS: Final = size_class(14)
+"""The size of a heartbeat, such as PING in Redis."""
+_ENCRYPTED_PING_CLASS: Final = size_class(37)
+"""The size of a heartbeat or an empty reply under TLS. Real work can be as small."""
+_MIN_IRREGULAR_SPAN_MS: Final = 3000
+"""Messages that lie closer together may be a single event, which need not recur."""
+_RUN_UP_GAPS: Final = 3
+"""A kind ran up to a fault if it was busy twice within this many of its longest gaps, plus as many seconds."""
+_RESUMED_SLOTS: Final = 3
+_REPLACEMENT_SLOTS: Final = 5
+_RECENT_MS: Final = 45_000
+_MAX_BACKOFF_MS: Final = 70_000
+"""A client that has not tried to connect for this long has given up. Backoffs commonly end at a minute."""
+_MAX_REPLIES_PER_REQUEST: Final = 1.2
+_MAX_FAULT_SHARE: Final = 0.15
+"""A pause of a producer begins at a random time, so this bounds the chance that it begins during the faults."""
+_RESUBSCRIPTION_MS: Final = 3000
+"""The time after a fault in which a subscriber would miss the last messages before a pause, as it is reconnecting."""
+_UNACKNOWLEDGED_MS: Final = 1000
+"""A connection whose data has not been acknowledged for this long is dead."""
+_FIRST_WRITE_MS: Final = 30_000
+"""How long to wait for a write on a connection that has become read-only. Until then, the service looks well."""
+_REFUSALS_PER_CONNECTION: Final = 3
+"""How many writes a sound client may send on a read-only connection, as in a pipeline, before it discards it."""
+_SLOW_MARGIN_MS: Final = 500
+_SLOW_FACTOR: Final = 3
+"""A server is slow if it takes this multiple of its longest usual time, plus the margin."""
+_RETRY_FACTOR: Final = 1.5
+
+
+class Link(NamedTuple):
+    """The identity of a link."""
+
+    role: LinkRole
+    port: int
+
+
+_DEPENDENCY: Final = Link(LinkRole.DEPENDENCY, 0)
+
+
+class Stream(NamedTuple):
+    """The sending or the receiving direction of a link."""
+
+    link: Link
+    is_sent: bool
+
+
+class _LinkSecond(NamedTuple):
+    """The messages of one link in one second, in both directions."""
+
+    end_ms: int
+    messages: Sequence[MessageCount]
+
+
+_Traffic = Mapping[Link, Sequence[_LinkSecond]]
+"""A busy service has a thousand counts a second, and is judged on the leader's event loop, so they are not copied."""
+
+
+class Kind(NamedTuple):
+    """A kind of message, and how it behaved before the first fault."""
+
+    stream: Stream
+    size_classes: frozenset[int]
+    includes_handshakes: bool
+    """Whether the service connects for each call. Otherwise, a new connection's messages only look like work."""
+    typical_class: int = 0
+    is_steady: bool = False
+    longest_gap_ms: int = 0
+    """The longest pause after which the kind came back."""
+
+    def busy_slots(self, traffic: _Traffic) -> list[int]:
+        """Return the starts of the slots in which this kind occurs, in order."""
+        slots = []
+        for end_ms, messages in traffic.get(self.stream.link, ()):
+            in_first_half = False
+            in_second_half = False
+            for counts in messages:
+                if counts.is_sent != self.stream.is_sent or counts.size_class not in self.size_classes:
+                    continue
+                if self.includes_handshakes or not counts.in_handshake:
+                    in_first_half |= counts.first_half > 0
+                    in_second_half |= counts.second_half > 0
+                    if in_first_half and in_second_half:
+                        break
+            if in_first_half:
+                slots.append(end_ms - SECOND_MS)
+            if in_second_half:
+                slots.append(end_ms - _SLOT_MS)
+        return sorted(set(slots))
+
+
+class WorkBaseline(NamedTuple):
+    """The traffic of a service before the first fault."""
+
+    start_ms: int
+    first_fault_ms: int
+    kinds: tuple[Kind, ...]
+    """The steady kinds, and the irregular ones where they are all the work that the dependency's link shows."""
+    faulted_kinds: tuple[Kind, ...]
+    """Those on the links that get the faults."""
+    polled_links: frozenset[Link]
+    """The links on which the service receives only what it has asked for."""
+    connections: int
+    """The least number of open connections to the dependency."""
+
+    @property
+    def has_steady_work(self) -> bool:
+        """Whether a link that gets the faults has steady messages which are too large for heartbeats."""
+        return any(kind.is_steady and kind.typical_class > _ENCRYPTED_PING_CLASS for kind in self.faulted_kinds)
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a link that gets the faults has any messages that need not be heartbeats."""
+        return any(kind.typical_class > _PING_CLASS for kind in self.faulted_kinds)
+
+    @property
+    def only_listens(self) -> bool:
+        """Whether the service keeps a connection on which the dependency sends data unasked, and never calls it."""
+        streams = {kind.stream for kind in self.kinds if kind.stream.link == _DEPENDENCY}
+        is_unasked = _DEPENDENCY not in self.polled_links
+        return self.connections > 0 and is_unasked and streams == {Stream(_DEPENDENCY, is_sent=False)}
+
+
+def _traffic(seconds: Sequence[Second]) -> _Traffic:
+    """Return the messages of each link. Plain HTTP with clients is left to the rules for answers."""
+    traffic: dict[Link, list[_LinkSecond]] = {}
+    http_links = set()
+    for second in seconds:
+        for activity in second.activity.links:
+            link = Link(activity.role, activity.port)
+            if activity.is_http:
+                http_links.add(link)
+            traffic.setdefault(link, []).append(_LinkSecond(second.end_ms, activity.messages))
+    return {link: link_seconds for link, link_seconds in traffic.items() if link not in http_links}
+
+
+def _counts_of(stream: Stream, traffic: _Traffic) -> list[MessageCount]:
+    return [counts for _, messages in traffic[stream.link] for counts in messages if counts.is_sent == stream.is_sent]
+
+
+def _total(all_counts: Iterable[MessageCount]) -> int:
+    return sum(counts.first_half + counts.second_half for counts in all_counts)
+
+
+# ---- Before the faults
+
+
+def learn_work(
+    baseline: Sequence[Second], first_fault_ms: int, expectations: Expectations, *, serves_requests: bool
+) -> WorkBaseline:
+    """Return the kinds of message in these seconds. `serves_requests` says that requests call the dependency."""
+    start_ms = baseline[0].end_ms - SECOND_MS
+    traffic = _traffic(baseline)
+    kinds: list[Kind] = []
+    faulted_kinds: list[Kind] = []
+    streams = [Stream(link, is_sent) for link in traffic for is_sent in (False, True)]
+    for stream in streams:
+        is_faulted = stream.link == _DEPENDENCY or expectations.dependency is None
+        keeps_sizes = expectations.keeps_sent_sizes if stream.is_sent else expectations.keeps_received_sizes
+        stream_kinds = _learn_kinds(stream, traffic, start_ms, baseline[-1].end_ms, keeps_sizes or not is_faulted)
+        has_steady_work = any(kind.is_steady and kind.typical_class > _ENCRYPTED_PING_CLASS for kind in stream_kinds)
+        if has_steady_work or serves_requests or not is_faulted:
+            stream_kinds = [kind for kind in stream_kinds if kind.is_steady]
+        kinds += stream_kinds
+        if is_faulted:
+            faulted_kinds += stream_kinds
+    polled_links = frozenset(link for link in traffic if _is_polled(link, traffic))
+    connections = min(second.link().open_connections for second in baseline[-3:])
+    return WorkBaseline(
+        start_ms=start_ms,
+        first_fault_ms=first_fault_ms,
+        kinds=tuple(kinds),
+        faulted_kinds=tuple(faulted_kinds),
+        polled_links=polled_links,
+        connections=connections,
+    )
+
+
+def _is_polled(link: Link, traffic: _Traffic) -> bool:
+    sent = _total(_counts_of(Stream(link, is_sent=True), traffic))
+    received = _total(_counts_of(Stream(link, is_sent=False), traffic))
+    return sent > 0 and received <= _MAX_REPLIES_PER_REQUEST * sent + 1
+
+
+def _learn_kinds(stream: Stream, traffic: _Traffic, start_ms: int, end_ms: int, keeps_sizes: bool) -> list[Kind]:
+    """Return a kind for each steady band of sizes, and one for all other sizes if those recur."""
+    all_counts = _counts_of(stream, traffic)
+    includes_handshakes = 2 * _total(counts for counts in all_counts if counts.in_handshake) > _total(all_counts)
+    used_classes = {counts.size_class for counts in all_counts if includes_handshakes or not counts.in_handshake}
+
+    def measure(size_classes: frozenset[int]) -> tuple[Kind, list[int]]:
+        seen_classes = sorted(size_classes & used_classes)
+        kind = Kind(stream, size_classes, includes_handshakes)
+        slots = kind.busy_slots(traffic)
+        gaps_ms = [later - earlier for earlier, later in pairwise([start_ms, *slots, end_ms])]
+        kind = kind._replace(
+            typical_class=seen_classes[len(seen_classes) // 2] if seen_classes else 0,
+            is_steady=len(slots) >= _STEADY_SLOTS and max(gaps_ms) * _GAPS_PER_BASELINE <= end_ms - start_ms,
+            longest_gap_ms=max(gaps_ms[:-1], default=0),
+        )
+        return kind, slots
+
+    bands = _bands(used_classes) if keeps_sizes else []
+    kinds = [kind for kind, _ in map(measure, bands) if kind.is_steady]
+    others, slots = measure(_ALL_CLASSES.difference(*(kind.size_classes for kind in kinds)))
+    if slots and slots[-1] - slots[0] >= _MIN_IRREGULAR_SPAN_MS:
+        kinds.append(others)
+    return kinds
+
+
+def _bands(size_classes: Iterable[int]) -> list[frozenset[int]]:
+    """Group neighboring classes, and widen each group by one class, since sizes drift."""
+    groups: list[list[int]] = []
+    for number in sorted(size_classes):
+        if groups and number - groups[-1][-1] <= _MAX_CLASS_GAP:
+            groups[-1].append(number)
+        else:
+            groups.append([number])
+    return [frozenset(range(group[0] - 1, group[-1] + 2)) for group in groups]
+
+
+# ---- After the faults
+
+
+def running_kinds(seconds: Sequence[Second], usual: WorkBaseline, start_ms: int) -> list[Kind]:
+    """Return the kinds that are expected after a fault. A steady one that had ended before the fault is not."""
+    longest_gap_ms = max((kind.longest_gap_ms for kind in usual.kinds if kind.is_steady), default=0)
+    traffic = _traffic(between(seconds, start_ms - _RUN_UP_GAPS * (longest_gap_ms + SECOND_MS), start_ms + SECOND_MS))
+    kinds = []
+    for kind in usual.kinds:
+        since_ms = start_ms - _RUN_UP_GAPS * (kind.longest_gap_ms + SECOND_MS)
+        if not kind.is_steady or sum(slot_ms >= since_ms for slot_ms in kind.busy_slots(traffic)) > 1:
+            kinds.append(kind)
+    return kinds
+
+
+def judge_recovery(
+    seconds: Sequence[Second],
+    usual: WorkBaseline,
+    fault: FaultPeriod,
+    since_ms: int,
+    silence_ms: int,
+    *,
+    may_need_no_calls: bool,
+) -> Recovery:
+    """Return whether each kind of message is back.
+
+    Args:
+        seconds: The records up to the time of the judgment.
+        usual: The traffic before the first fault.
+        fault: The fault from which the service has to recover.
+        since_ms: The time from which it could recover.
+        silence_ms: For how long a steady kind must be silent to count as stopped.
+        may_need_no_calls: Whether the service's requests explain a silence.
+    """
+    now_ms = seconds[-1].end_ms
+    is_under_fault = fault.is_until_recovered and since_ms < fault.end_ms
+    waiting_ms = seconds[-1].link().unacknowledged_ms if is_under_fault else 0
+    # A pool may find its dead connections one by one, so only a long wait on one of them proves anything.
+    if waiting_ms >= silence_ms:
+        return Recovery(Evidence(ServiceCause.KEPT_DEAD_CONNECTIONS, duration_ms=now_ms - since_ms))
+    is_refused = is_under_fault and fault.kind is PeriodKind.OLD_CONNECTIONS_REFUSING and not usual.only_listens
+    if is_refused and holds_old_connections(seconds[-1], fault):
+        if now_ms - since_ms < min(_FIRST_WRITE_MS, silence_ms / 2):
+            return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
+        if refusals := _find_refused_writes(seconds, fault):
+            return Recovery(refusals)
+    dead_connection = Evidence(ServiceCause.STILL_OBSERVING) if waiting_ms >= _UNACKNOWLEDGED_MS else None
+
+    # The first second may still hold what was under way when the fault ended.
+    traffic = _traffic(between(seconds, since_ms + SECOND_MS))
+    kinds = running_kinds(seconds, usual, fault.start_ms)
+    slots = {kind: kind.busy_slots(traffic) for kind in kinds}
+    missing = [kind for kind in kinds if len(slots[kind]) < (_RESUMED_SLOTS if kind.is_steady else 1)]
+    if not missing:
+        paused = [kind for kind in kinds if kind.is_steady and slots[kind][0] - since_ms > 2 * kind.longest_gap_ms]
+        return Recovery(dead_connection, max((slots[kind][0] for kind in paused), default=0))
+
+    silent = [kind for kind in missing if not slots[kind] or slots[kind][-1] < now_ms - silence_ms]
+    state = _AfterFault(seconds, usual, fault, since_ms, kinds, [kind for kind in silent if kind.is_steady])
+    if not is_observed(seconds, max(since_ms, now_ms - silence_ms), now_ms, completely=True):
+        cause = ServiceCause.NOT_OBSERVED
+    elif state.has_stopped_listening(silent):
+        cause = state.failure_cause()
+    elif not state.stopped or may_need_no_calls or state.may_have_no_work():
+        cause = ServiceCause.WORK_NOT_SEEN
+    elif state.may_wait_for_producer():
+        cause = ServiceCause.PRODUCER_MAY_HAVE_PAUSED
+    else:
+        cause = state.failure_cause()
+    main_kind = max(state.stopped or missing, key=lambda kind: (kind.stream.link == _DEPENDENCY, kind.typical_class))
+    evidence = Evidence(cause, _label(main_kind.stream, main_kind.typical_class), duration_ms=now_ms - since_ms)
+    damage = () if cause is ServiceCause.NOT_OBSERVED else tuple(map(_as_defect, state.stopped))
+    return Recovery(evidence, damage=damage)
+
+
+def _find_refused_writes(seconds: Sequence[Second], fault: FaultPeriod) -> Evidence | None:
+    """Return the evidence that the service goes on writing to read-only connections, whatever it tells its clients.
+
+    The proxy has counted the refusals, but not which of the other calls repeat them. A service that has opened no
+    connection, or has made too few other calls, cannot have repeated them, unless it has turned to another server.
+    """
+    now_ms = seconds[-1].end_ms
+    under_fault = between(seconds, fault.start_ms)
+    recent = between(under_fault, now_ms - _FIRST_WRITE_MS)
+    refused = sum(second.activity.refused_calls for second in under_fault)
+    recently_refused = sum(second.activity.refused_calls for second in recent)
+    # A pool that discards a connection at its first error finds its old connections one by one.
+    may_be_discarding = refused <= _REFUSALS_PER_CONNECTION * _connections_before(seconds, fault)
+    if not recently_refused or (may_be_discarding and not has_closed_no_connection(seconds, fault)):
+        return None
+    has_new_connections = any(second.link().attempts for second in under_fault)
+    has_other_calls = 2 * sum(second.activity.accepted_calls for second in recent) >= recently_refused
+    has_other_server = 2 * _calls_to_new_servers(recent, between(seconds, 0, fault.start_ms)) >= recently_refused
+    may_have_repeated = (has_new_connections and has_other_calls) or has_other_server
+    is_certain = refused > _REFUSALS_PER_CONNECTION and not may_have_repeated
+    cause = ServiceCause.KEPT_READ_ONLY_CONNECTIONS if is_certain else ServiceCause.WRITES_MAY_BE_LOST
+    return Evidence(cause, count=refused, duration_ms=now_ms - fault.start_ms)
+
+
+def _calls_to_new_servers(recent: Sequence[Second], earlier: Sequence[Second]) -> int:
+    """Return the number of recent calls to servers that got none in the earlier seconds, such as a fallback."""
+    known = {(link.role, link.port) for second in earlier for link in second.activity.links if link.calls}
+    links = (link for second in recent for link in second.activity.links if link.role is LinkRole.SERVER)
+    return sum(link.calls for link in links if (link.role, link.port) not in known)
+
+
+def find_slow_server(recent: Sequence[Second], baseline: Sequence[Second]) -> int | None:
+    """Return the longest wait for a server that is much slower than before, in milliseconds, or None if none is.
+
+    A server does not count if it gets more calls for each request, since the service's retries may be overloading it.
+    """
+    links = {Link(link.role, link.port) for second in recent for link in second.activity.links}
+    for link in sorted(link for link in links if link.role is not LinkRole.CLIENTS):
+        usual_ms = max(second.link(*link).longest_wait_ms for second in baseline)
+        waits_ms = [second.link(*link).longest_wait_ms for second in recent if second.link(*link).longest_wait_ms]
+        slow_seconds = sum(wait_ms > _SLOW_MARGIN_MS + _SLOW_FACTOR * usual_ms for wait_ms in waits_ms)
+        is_slow = slow_seconds >= max(_RESUMED_SLOTS, len(waits_ms) / 2)
+        if is_slow and _calls_per_request(link, recent) < _RETRY_FACTOR * _calls_per_request(link, baseline):
+            return max(waits_ms)
+    return None
+
+
+def _calls_per_request(link: Link, seconds: Sequence[Second]) -> float:
+    """Return the calls for each request. An attempt to connect is left out, since a timeout calls for a new one."""
+    messages = sum(second.link(*link).calls - second.link(*link).attempts for second in seconds)
+    return messages / max(1, sum(route.ended for second in seconds for route in second.activity.routes))
+
+
+def is_dependency_unused(recent: Sequence[Second], usual: WorkBaseline) -> bool:
+    """Return whether the service used to send calls to the dependency, and now sends heartbeats at most."""
+    kinds = [kind for kind in usual.kinds if kind.stream == Stream(_DEPENDENCY, is_sent=True)]
+    traffic = _traffic(recent)
+    is_silent = [not kind.busy_slots(traffic) for kind in kinds if kind.typical_class > _PING_CLASS]
+    return bool(is_silent) and all(is_silent) and _DEPENDENCY in usual.polled_links
+
+
+def min_calls_of_worker(baseline: Sequence[Second]) -> int:
+    """Return how many calls outside of requests would show steady work in a baseline, in addition to its heartbeats."""
+    sent = (counts for second in baseline for counts in second.link().messages if counts.is_sent)
+    return _STEADY_SLOTS + _total(counts for counts in sent if counts.size_class <= _PING_CLASS)
+
+
+def is_repaired(defect: StoppedWork, seconds: Sequence[Second]) -> bool:
+    """Return whether a kind of message that an earlier task has left silent is back.
+
+    A defect of a server's link without a port concerns the dependency of that task, which may be any server here.
+    """
+    traffic = _traffic(seconds)
+    is_any_server = defect.role is LinkRole.SERVER and not defect.port
+    size_classes = frozenset(range(defect.first_size_class, defect.last_size_class + 1))
+    for link in traffic:
+        # The dependency has no port, so it may be the server that was an ordinary one in that task.
+        may_be_server = defect.role is LinkRole.SERVER and (link == _DEPENDENCY or is_any_server)
+        if link == (defect.role, defect.port) or (may_be_server and link.role is not LinkRole.CLIENTS):
+            kind = Kind(Stream(link, defect.is_sent), size_classes, includes_handshakes=True)
+            if len(kind.busy_slots(traffic)) >= _RESUMED_SLOTS:
+                return True
+    return False
+
+
+def _connections_before(seconds: Sequence[Second], fault: FaultPeriod) -> int:
+    return sum(second.link().open_connections for second in between(seconds, 0, fault.start_ms)[-1:])
+
+
+def holds_old_connections(second: Second, fault: FaultPeriod) -> bool:
+    """Return whether a connection to the dependency from before a fault is still open."""
+    link = second.link()
+    return link.open_connections > 0 and link.oldest_connection_ms > second.end_ms - fault.start_ms
+
+
+def has_closed_no_connection(seconds: Sequence[Second], fault: FaultPeriod) -> bool:
+    """Return whether all connections to the dependency from before a fault, and all later ones, are still open."""
+    new_connections = sum(second.link().attempts for second in between(seconds, fault.start_ms))
+    has_all = seconds[-1].link().open_connections >= _connections_before(seconds, fault) + new_connections
+    return has_all and holds_old_connections(seconds[-1], fault)
+
+
+class _AfterFault(NamedTuple):
+    """The traffic of a service some of whose kinds have not come back."""
+
+    seconds: Sequence[Second]
+    usual: WorkBaseline
+    fault: FaultPeriod
+    since_ms: int
+    kinds: Sequence[Kind]
+    stopped: Collection[Kind]
+    """The steady kinds that are silent."""
+
+    @property
+    def _holds_dead_connections(self) -> bool:
+        is_under_fault = self.fault.kind is PeriodKind.OLD_CONNECTIONS_DEAD and self.since_ms < self.fault.end_ms
+        return is_under_fault and holds_old_connections(self.seconds[-1], self.fault)
+
+    def _connections(self, link: Link) -> int:
+        """Return the number of open connections, or 0 if they may all be dead."""
+        if link == _DEPENDENCY and self._holds_dead_connections:
+            return 0
+        return self.seconds[-1].link(*link).open_connections
+
+    def _tries_to_connect(self) -> bool:
+        recent = between(self.seconds, max(self.since_ms, self.seconds[-1].end_ms - _MAX_BACKOFF_MS))
+        return any(second.link().attempts for second in recent)
+
+    def _links_without_input(self) -> set[Link]:
+        """Return the links on which a received kind has stopped, but no sent one."""
+        receiving = {kind.stream.link for kind in self.stopped if not kind.stream.is_sent}
+        return receiving - {kind.stream.link for kind in self.stopped if kind.stream.is_sent}
+
+    def has_stopped_listening(self, silent: Collection[Kind]) -> bool:
+        """Return whether data used to arrive unasked and now cannot, which is a failure however rare that data is."""
+        is_silent = self.usual.only_listens and any(kind.stream.link == _DEPENDENCY for kind in silent)
+        return is_silent and not self._connections(_DEPENDENCY) and not self._tries_to_connect()
+
+    def may_have_no_work(self) -> bool:
+        """Return whether the service's clients have left, its polls find nothing, or its messages have new sizes."""
+        if any(kind.stream.link.role is LinkRole.CLIENTS and not kind.stream.is_sent for kind in self.stopped):
+            return True
+        recent = _traffic(between(self.seconds, max(self.since_ms, self.seconds[-1].end_ms - _RECENT_MS)))
+        polled_links = self._links_without_input() & self.usual.polled_links
+        for kind in self.stopped:
+            if kind.stream.link in polled_links and kind._replace(size_classes=_ALL_CLASSES).busy_slots(recent):
+                return True
+        return all(self._is_replaced(kind, recent) for kind in self.stopped)
+
+    def _is_replaced(self, kind: Kind, recent: _Traffic) -> bool:
+        known_kinds = (other for other in self.usual.kinds if other.stream == kind.stream and other.is_steady)
+        new_classes = _ALL_CLASSES.difference(
+            range(_ENCRYPTED_PING_CLASS + 1), *(other.size_classes for other in known_kinds)
+        )
+        return len(kind._replace(size_classes=new_classes).busy_slots(recent)) >= _REPLACEMENT_SLOTS
+
+    def may_wait_for_producer(self) -> bool:
+        """Return whether a producer that paused would look the same, and had much time to do so during the faults."""
+        # A consumer that acknowledges its messages, or that blocks in a read, falls silent in both directions.
+        has_all_connections = 0 < self.usual.connections <= self._connections(_DEPENDENCY)
+        is_subscribed = any(self._connections(link) for link in self._links_without_input())
+        is_other_link = not any(kind in self.usual.faulted_kinds for kind in self.stopped)
+        if not (has_all_connections or is_subscribed or is_other_link):
+            return False
+        end_ms = self.since_ms
+        if self.fault.is_until_recovered and self.since_ms < self.fault.end_ms:
+            under_fault = between(self.seconds, self.since_ms)
+            old_times_ms = (second.end_ms for second in under_fault if holds_old_connections(second, self.fault))
+            end_ms = max(old_times_ms, default=end_ms)
+        if self.usual.only_listens:
+            end_ms += _RESUBSCRIPTION_MS
+        # Each fault follows its predecessor at once, so a pause that begins anywhere among them would get the blame.
+        return end_ms - self.usual.first_fault_ms >= _MAX_FAULT_SHARE * (end_ms - self.usual.start_ms)
+
+    def failure_cause(self) -> ServiceCause:
+        """Return why the work has stopped, as far as the connections to the dependency show it."""
+        if self._holds_dead_connections:
+            return ServiceCause.KEPT_DEAD_CONNECTIONS
+        had_calls = any(kind.stream.link == _DEPENDENCY for kind in self.kinds)
+        if had_calls and not (self._connections(_DEPENDENCY) or self._tries_to_connect()):
+            return ServiceCause.NOT_RECONNECTED
+        return ServiceCause.WORK_STOPPED
+
+
+def _as_defect(kind: Kind) -> StoppedWork:
+    role, port = kind.stream.link
+    return StoppedWork(role, port, kind.stream.is_sent, max(0, min(kind.size_classes)), max(kind.size_classes))
+
+
+def defect_label(defect: StoppedWork) -> str:
+    """Return the name of the kind of message that has stopped."""
+    stream = Stream(Link(defect.role, defect.port), defect.is_sent)
+    return _label(stream, (defect.first_size_class + defect.last_size_class) // 2)
+
+
+def _label(stream: Stream, typical_class: int) -> str:
+    """Return the name by which the user can recognize a kind, as that of a route or a process."""
+    role, port = stream.link
+    counterparts = {
+        LinkRole.DEPENDENCY: "the dependency",
+        LinkRole.SERVER: f"port {port}" if port else "a server",
+        LinkRole.CLIENTS: f"the clients of port {port}",
+    }
+    direction = "to" if stream.is_sent else "from"
+    return f"messages of about {smallest_size(typical_class)} bytes {direction} {counterparts[role]}"

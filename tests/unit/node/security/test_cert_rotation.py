@@ -1,0 +1,207 @@
+"""Tests of `CertificateManager`: certificate renewal, distribution of CA keys, and logging of failures."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state_machine.commands import Command, RegisterNode, TrustAuthority, encode
+from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common.identity.certificates import CertificateAuthority, certificate_to_pem, create_csr, new_key
+from raftchaos.node.context import PeerContext
+from raftchaos.node.log_clock import LogClock
+from raftchaos.node.security.cert_rotation import (
+    CaKeyRequest,
+    CaKeyResponse,
+    CertificateManager,
+    CertificateRequest,
+    CertificateResponse,
+)
+from raftchaos.node.security.identity import PeerIdentity
+from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
+from tests.support.tls.peer_identities import CLUSTER, FakeWallClock, certify, founder, join_cluster, peer
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.usefixtures("virtual_clock")
+
+RENEWAL_DUE_SECONDS = 4 * 24 * 3600.0
+
+
+class LossyReplica(InMemoryReplica):
+    """A replica that drops the messages whose types are in `dropped_types`."""
+
+    def __init__(self, name: str, machine: ReplicatedState, network: InMemoryNetwork, *, voter: bool) -> None:
+        super().__init__(name, machine, network, voter=voter)
+        self.dropped_types: set[str] = set()
+        self.sent: list[str] = []
+
+    def send(self, peer: str, message: dict[str, Any]) -> bool:
+        self.sent.append(message["type"])
+        return message["type"] not in self.dropped_types and super().send(peer, message)
+
+
+class TwoPeers:
+    """The founder a and the joined peer b, which is a voter if `voters` names it."""
+
+    def __init__(self, folder: Path, *, voters: str) -> None:
+        self.clock = FakeWallClock()
+        self.network = InMemoryNetwork()
+        self.namesakes: set[str] = set()
+        """The names under which another data directory than the registered one is connected."""
+        self.identities = {"a": founder(folder, clock=self.clock), "b": peer(folder, "b", self.clock)}
+        join_cluster(self.identities["a"], self.identities["b"])
+        self.machines = {name: ReplicatedState() for name in "ab"}
+        self.logs = {name: LossyReplica(name, self.machines[name], self.network, voter=name in voters) for name in "ab"}
+        self.managers = {name: self._make_manager(name) for name in "ab"}
+
+    def _make_manager(self, name: str) -> CertificateManager:
+        log = self.logs[name]
+        machine = self.machines[name]
+        directory = self.identities[name].directory_id
+        clock = LogClock(self.clock, machine)
+        context = PeerContext(name, 1, directory, log=log, machine=machine, clock=clock)
+        return CertificateManager(self.identities[name], context, is_node=lambda sender: sender not in self.namesakes)
+
+    @property
+    def state(self) -> ClusterState:
+        return self.machines["a"].state
+
+    async def write(self, command: Command) -> None:
+        outcome = await self.logs["a"].propose(f"test-{len(self.network.log)}", encode(command))
+        assert outcome.result["ok"], outcome
+
+    @asynccontextmanager
+    async def running(self, *names: str) -> AsyncIterator[None]:
+        """Run the managers of these peers, and yield once the cluster knows their certificates."""
+        for name in "ab":
+            await self.write(RegisterNode(name, 1, self.identities[name].directory_id, "", ""))
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(self.managers[name].run()) for name in names]
+            await until(lambda: len(self.state.access.identities) == len(names))
+            yield
+            for task in tasks:
+                assert not task.done()
+                task.cancel()
+
+
+def serial(identity: PeerIdentity) -> int:
+    return identity.certificate.serial_number
+
+
+async def propose_new_ca(cluster: TwoPeers) -> CertificateAuthority:
+    """Propose a new CA whose key only a has."""
+    authority = CertificateAuthority.create(CLUSTER)
+    cluster.identities["a"].folder.write_authority(authority)
+    await cluster.write(TrustAuthority(authority.fingerprint, certificate_to_pem(authority.certificate).decode()))
+    return authority
+
+
+async def test_an_earlier_holder_of_a_voters_name_gets_neither_the_key_nor_a_certificate(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="ab")
+    cluster.namesakes.add("b")
+    requests = cluster.logs["b"].sent
+    async with cluster.running("a", "b"):
+        cluster.clock.now += RENEWAL_DUE_SECONDS
+        await until(lambda: min(requests.count(kind.__name__) for kind in (CaKeyRequest, CertificateRequest)) > 1)
+        assert not {CaKeyResponse.__name__, CertificateResponse.__name__} & set(cluster.logs["a"].sent)
+
+
+async def test_late_and_foreign_certificates_are_not_taken(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="a")
+    first = cluster.identities["a"]
+    second = cluster.identities["b"]
+    log = cluster.logs["b"]
+    foreign = certify(first, second, request=create_csr(new_key(), "b").decode())
+    async with cluster.running("a", "b"):
+        before = serial(second)
+        cluster.logs["a"].dropped_types.add(CertificateResponse.__name__)
+        cluster.clock.now += RENEWAL_DUE_SECONDS
+        await until(lambda: CertificateRequest.__name__ in log.sent)
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": foreign})
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": "nonsense"})
+        assert serial(second) == before
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": certify(first, second)})
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": foreign})
+        await until(lambda: serial(second) != before)
+        installed = second.folder.peer_file.read_bytes()
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": foreign})
+        log._deliver("a", {"type": CertificateResponse.__name__, "chain": certify(first, second)})
+        await asyncio.sleep(0.3)
+        assert second.folder.peer_file.read_bytes() == installed
+
+
+async def test_a_new_ca_signs_only_when_each_voter_has_its_key(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="ab")
+    second = cluster.identities["b"]
+    async with cluster.running("a", "b"):
+        await until(
+            lambda: second.ca_with_key() is not None and cluster.state.access.identities["b"].trusted_fingerprints
+        )
+        cluster.logs["a"].dropped_types.add(CaKeyResponse.__name__)
+        new = await propose_new_ca(cluster)
+        await until(lambda: new.certificate in second.folder.authorities())
+        await until(lambda: new.fingerprint in cluster.state.access.identities["a"].trusted_fingerprints)
+        await asyncio.sleep(1.0)
+        assert cluster.state.access.signer != new.fingerprint
+        cluster.logs["a"].dropped_types.clear()
+        await until(lambda: list(cluster.state.access.authorities) == [new.fingerprint])
+        assert second.ca_with_key(new.fingerprint) is not None
+        assert second.fingerprint == new.fingerprint
+
+
+async def test_a_state_that_is_older_than_the_disk_changes_nothing_on_it(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="ab")
+    first = cluster.identities["a"]
+    async with cluster.running("a", "b"):
+        pass
+    old = first.ca_with_key()
+    new = CertificateAuthority.create(CLUSTER)
+    assert old is not None
+    first.folder.write_authorities([old.certificate, new.certificate])
+    first.folder.write_authority(new)
+    first.folder.write_authority(CertificateAuthority.create(CLUSTER))  # This CA was never adopted.
+    first.reload()
+    cluster.network.partition(["a"], ["b"])
+    manager_task = asyncio.create_task(cluster.managers["a"].run())
+    before = serial(first)
+    cluster.clock.now += RENEWAL_DUE_SECONDS
+    # The certificate is still renewed, by the CA that the others trust.
+    await until(lambda: serial(first) != before)
+    assert first.fingerprint == old.fingerprint
+    assert first.folder.authorities() == [old.certificate, new.certificate]
+    assert first.ca_with_key(new.fingerprint) is not None
+    cluster.network.heal()
+    await until(lambda: first.folder.authorities() == [old.certificate])
+    await until(lambda: len(list(first.folder.path.glob("authority-*.key"))) == 1)
+    manager_task.cancel()
+    await asyncio.wait([manager_task])
+
+
+async def test_a_failing_renewal_is_logged_once_per_error_and_retried(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    cluster = TwoPeers(tmp_path, voters="a")
+    first = cluster.identities["a"]
+    failures: list[Exception] = []
+
+    def fail(authority: CertificateAuthority) -> None:
+        failures.append(OSError("no space left") if len(failures) < 3 else ValueError("a defect"))
+        raise failures[-1]
+
+    async with cluster.running("a"):
+        with monkeypatch.context() as patch, caplog.at_level(logging.WARNING):
+            patch.setattr(first, "renew", fail)
+            before = serial(first)
+            cluster.clock.now += RENEWAL_DUE_SECONDS
+            await until(lambda: len(failures) >= 5)
+        records = [record for record in caplog.records if record.name == "raftchaos.node.security.cert_rotation"]
+        assert [record.getMessage().rpartition(": ")[2] for record in records] == ["no space left", "a defect"]
+        assert [record.exc_info is not None for record in records] == [False, True]
+        await until(lambda: serial(first) != before)

@@ -1,0 +1,118 @@
+"""Tests of the gap that a fault without an effect leaves in the evidence, and of the one case without a gap."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.cluster.state.progress import Progress
+from raftchaos.cluster.state.runs import Run
+from raftchaos.cluster.state.tasks import Task
+from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.reasons.execution import FaultAffectedNothing, NoOpenConnection
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
+from raftchaos.faults.results.target_loss import TargetLoss
+from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.verdicts.evaluation.verdict import inapplicable_steps, missing_evidence
+from tests.support.core.state_machine_driver import orchestration, step
+
+RESET = ResolvedFault("reset_peer", {"proxy": ["web"]})
+REFUSAL = ResolvedFault("connection_refused", {"proxy": ["web"]})
+NO_TRAFFIC = {"affected": 0}
+ONE_CONNECTION = {"affected": 1, "connections": 1}
+
+
+def evidence_gap(fault: ResolvedFault, effect: dict[str, int], refusal_effect: dict[str, int]) -> object:
+    """Return what is missing after a step with this fault and `REFUSAL`."""
+    task = Task("t", orchestration("parallel", step("gone", faults=(fault, REFUSAL))), ("a",), 1, 1, 1)
+    run = Run(RunId("t", 1, 0, "a", 1), RunStatus.SUCCEEDED, "a", effects=(effect, refusal_effect))
+    return missing_evidence(Progress(task, [run]))
+
+
+@pytest.mark.parametrize(
+    "fault", [RESET, ResolvedFault("postgresql_error", {"proxy": ["web"], "error": "admin_shutdown"})]
+)
+def test_no_connection_has_to_end_if_all_were_refused(fault: ResolvedFault) -> None:
+    assert evidence_gap(fault, NO_TRAFFIC, ONE_CONNECTION) is None
+
+
+@pytest.mark.parametrize(
+    ("fault", "effect", "refusal_effect"),
+    [
+        pytest.param(RESET, NO_TRAFFIC, NO_TRAFFIC, id="nobody connected"),
+        pytest.param(RESET, {"affected": 0, "unmatched": 1}, ONE_CONNECTION, id="a connection was left alone"),
+        pytest.param(ResolvedFault("reset_peer", {"proxy": ["db"]}), NO_TRAFFIC, ONE_CONNECTION, id="another proxy"),
+        pytest.param(ResolvedFault("latency", {"proxy": ["web"]}), NO_TRAFFIC, ONE_CONNECTION, id="another fault"),
+        pytest.param(
+            ResolvedFault("postgresql_error", {"proxy": ["web"], "error": "deadlock_detected"}),
+            NO_TRAFFIC,
+            ONE_CONNECTION,
+            id="another error",
+        ),
+    ],
+)
+def test_a_refusal_excuses_nothing_else(
+    fault: ResolvedFault, effect: dict[str, int], refusal_effect: dict[str, int]
+) -> None:
+    assert evidence_gap(fault, effect, refusal_effect) == FaultAffectedNothing(fault.type, "gone")
+
+
+def test_a_failover_without_an_open_connection_does_not_apply() -> None:
+    failover = ResolvedFault("dead_connections", {"dependency": "db"})
+    assert evidence_gap(failover, NO_TRAFFIC, ONE_CONNECTION) == NoOpenConnection("dead_connections", "gone")
+    assert evidence_gap(failover, ONE_CONNECTION, ONE_CONNECTION) is None
+
+
+@pytest.mark.parametrize(
+    ("effect", "only_listens", "applies"),
+    [
+        pytest.param({"affected": 0, "unreadable_tls": 2}, False, False, id="all calls are encrypted"),
+        pytest.param({"affected": 0, "unreadable_tls": 2, "unmatched": 1}, False, False, id="a new one was spared"),
+        pytest.param(NO_TRAFFIC, True, False, id="a subscriber makes no calls"),
+        pytest.param(NO_TRAFFIC, False, True, id="the calls are rare"),
+        pytest.param({"affected": 0, "unmatched": 1}, True, True, id="a call was left alone"),
+        pytest.param({"affected": 1, "unreadable_tls": 2}, False, True, id="some calls are encrypted"),
+        pytest.param({"affected": 0, "bypassed": 1}, True, True, id="calls have escaped"),
+    ],
+)
+def test_errors_apply_unless_no_call_can_get_them(effect: dict[str, int], only_listens: bool, applies: bool) -> None:
+    errors = ResolvedFault("redis_error", {"dependency": "db"}, is_redirected=True)
+    task = Task("t", orchestration("parallel", step("errors", faults=(errors,))), ("a",), 1, 1, 1)
+    progress = Progress(task, [Run(RunId("t", 1, 0, "a", 1), RunStatus.SUCCEEDED, "a", effects=(effect,))])
+    finding = ServiceFinding("shop", ServiceResult.RESUMED, ServiceCause.WORK_RESUMED, only_listens=only_listens)
+    assert list(inapplicable_steps(progress, finding)) == ([] if applies else [0])
+    assert not inapplicable_steps(progress, None)
+
+
+@pytest.mark.parametrize(
+    ("effect", "is_gap"),
+    [
+        pytest.param({"affected": 0, "unmatched": 40}, False, id="it only reads"),
+        pytest.param({"affected": 0, "unmatched": 40, "possible_write": 1}, True, id="it may have written"),
+        pytest.param(NO_TRAFFIC, True, id="it is idle"),
+    ],
+)
+def test_a_failover_needs_no_read_only_step_without_writes(effect: dict[str, int], is_gap: bool) -> None:
+    demotion = ResolvedFault("redis_error", {"onlyOpenConnections": True}, is_redirected=True, until_recovered=True)
+    steps = step("silent"), step("read-only", faults=(demotion,))
+    task = Task("t", orchestration("parallel", *steps), ("a",), 1, 1, 1)
+    runs = [
+        Run(RunId("t", 1, index, "a", 1), RunStatus.SUCCEEDED, "a", effects=(step_effect,))
+        for index, step_effect in enumerate((ONE_CONNECTION, effect))
+    ]
+    finding = ServiceFinding("shop", ServiceResult.SURVIVED, ServiceCause.REQUESTS_WELL)
+    assert (missing_evidence(Progress(task, runs), finding) is not None) == is_gap
+
+
+@pytest.mark.parametrize(("lost_ms", "restarts", "is_gap"), [(14_000, 1, False), (14_000, 0, True), (5000, 1, True)])
+def test_a_step_may_end_while_an_observed_service_restarts(lost_ms: int, restarts: int, is_gap: bool) -> None:
+    task = Task("t", orchestration("parallel", step("down", 15, faults=(REFUSAL,))), ("a",), 1, 1, 1)
+    run = Run(
+        RunId("t", 1, 0, "a", 1),
+        RunStatus.SUCCEEDED,
+        "a",
+        duration_seconds=15,
+        effects=(ONE_CONNECTION,),
+        target_loss=TargetLoss("the service shop has stopped", lost_ms),
+    )
+    finding = ServiceFinding("shop", ServiceResult.RESUMED, ServiceCause.WORK_RESUMED, restarts=restarts)
+    assert (missing_evidence(Progress(task, [run]), finding) is not None) == is_gap
