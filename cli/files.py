@@ -28,7 +28,7 @@ from raftchaos.common.system.files import read_bytes, read_regular_file
 from raftchaos.reports.formats import format_for_path
 
 if TYPE_CHECKING:
-    from raftchaos.experiments.dependency_matrix import MatrixCell
+    from raftchaos.experiments.table_cells import TableCell
     from raftchaos.experiments.validation.loader import Document
     from raftchaos.verdicts.report.junit import MissingReport
     from raftchaos.verdicts.results.report import TaskReport
@@ -294,15 +294,15 @@ def write_reports(reports: Sequence[TaskReport | MissingReport], file: Path, rep
     write_report_file(report_text(reports, report_format or format_for_path(file)), file)
 
 
-def write_run_report(reports: Sequence[TaskReport | MissingReport], matrix: Sequence[MatrixCell], file: Path) -> None:
-    """Write the reports of one `raftchaos run`. A dependency matrix precedes them in any format."""
-    if not matrix:
+def write_run_report(reports: Sequence[TaskReport | MissingReport], table: Sequence[TableCell], file: Path) -> None:
+    """Write the reports of one `raftchaos run`. A dependency table precedes them in any format."""
+    if not table:
         write_reports(reports, file)
         return
     from raftchaos.dependency_table import formats
 
     report_format = format_for_path(file)
-    text = formats.render(matrix, reports, report_format)
+    text = formats.render(table, reports, report_format)
     write_report_file(add_peer_option(text) if report_format == "markdown" else text, file)
 
 

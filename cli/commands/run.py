@@ -19,15 +19,15 @@ from raftchaos.cli.peers.local_peer import ensure_peer
 from raftchaos.cli.tasks.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
 from raftchaos.cli.views.output import escape, print_note, quoted_command, sanitize, show
 from raftchaos.common.errors import Conflict, RaftchaosError, Refused, UsageError
-from raftchaos.dependency_table.run import matrix_positions, scenarios_of
+from raftchaos.dependency_table.run import cell_positions, scenarios_of
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from raftchaos.client.api_client import Client
     from raftchaos.client.messages.schedules import ScheduleView
-    from raftchaos.dependency_table.run import MatrixRun
-    from raftchaos.experiments.dependency_matrix import MatrixCell
+    from raftchaos.dependency_table.run import TableRun
+    from raftchaos.experiments.table_cells import TableCell
     from raftchaos.experiments.validation.loader import Document
     from raftchaos.verdicts.report.junit import MissingReport
     from raftchaos.verdicts.results.report import TaskReport
@@ -109,7 +109,7 @@ def command(
       raftchaos run chaos --resume
       raftchaos template flapping | raftchaos run - --application chaos/application.yaml --wait
     """
-    from raftchaos.dependency_table.run import MatrixRun, with_repaired
+    from raftchaos.dependency_table.run import TableRun, with_repaired
 
     documents = read_documents(files, settings, application=application)
     experiments = experiments_of(documents)
@@ -117,10 +117,10 @@ def command(
         raise UsageError("the files contain no ChaosOrchestration, so there is nothing to run")
     scheduled_experiments = [document for document in experiments if document.data["spec"].get("schedule") is not None]
     immediate_experiments = [document for document in experiments if document not in scheduled_experiments]
-    matrix_run = MatrixRun(immediate_experiments, documents)
-    _check_repaired(repaired, experiments, matrix_run)
-    _check_matrix_options(matrix_run, parallel=parallel, resume=resume)
-    check_reports(reports, len(immediate_experiments), has_matrix=matrix_run.has_table)
+    table_run = TableRun(immediate_experiments, documents)
+    _check_repaired(repaired, experiments, table_run)
+    _check_table_options(table_run, parallel=parallel, resume=resume)
+    check_reports(reports, len(immediate_experiments), has_table=table_run.has_table)
     # The peer of the application's project holds the secrets that the application refers to.
     peers = _choose_peers(peers, files if application is None else [application], experiments, scheduled_experiments)
     name_remote_cluster(peers)
@@ -154,7 +154,7 @@ def command(
         )
         show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))
         return 0
-    wait_options = WaitOptions(timeout, keep_running, parallel, reports, matrix_run, resume, repaired)
+    wait_options = WaitOptions(timeout, keep_running, parallel, reports, table_run, resume, repaired)
     return _run_and_show(experiments, documents, wait_options, peers, output)
 
 
@@ -168,7 +168,7 @@ def _run_and_show(
 
     finished_tasks: list[TaskView] = []
     written_reports: list[TaskReport | MissingReport] = []
-    matrix_run = wait_options.matrix
+    table_run = wait_options.table_run
 
     async def run_all(client: Client) -> list[str]:
         """Run the experiments, and return hints on what the user should correct for each inconclusive task."""
@@ -183,14 +183,14 @@ def _run_and_show(
     except RaftchaosError, KeyboardInterrupt, SystemExit:
         if finished_tasks and output == "table":
             show(output, None, *_summary_parts(finished_tasks, wait_options.table_cells(written_reports)))
-            if matrix_run.has_table and not wait_options.resume:
+            if table_run.has_table and not wait_options.resume:
                 print_note("hint: to keep these results and continue, repeat the command with --resume")
         raise
-    cells = matrix_run.cells(written_reports)
-    matrix = cells if matrix_run.has_table else []
-    data = {"tasks": finished_tasks, "matrix": matrix} if matrix else {"tasks": finished_tasks}
-    show(output, data, *_result_parts(peers, output, finished_tasks, matrix))
-    if not matrix:
+    cells = table_run.cells(written_reports)
+    table = cells if table_run.has_table else []
+    data = {"tasks": finished_tasks, "matrix": table} if table else {"tasks": finished_tasks}
+    show(output, data, *_result_parts(peers, output, finished_tasks, table))
+    if not table:
         _print_cell_notes(cells)
     add_moved_metrics(peers, output, finished_tasks, written_reports, wait_options)
     for correction in correction_hints:
@@ -198,7 +198,7 @@ def _run_and_show(
     return run_exit_code(finished_tasks, cells)
 
 
-def run_exit_code(tasks: Sequence[TaskView], cells: Sequence[MatrixCell]) -> int:
+def run_exit_code(tasks: Sequence[TaskView], cells: Sequence[TableCell]) -> int:
     """Return the worst exit code.
 
     An accepted failure and an event that does not apply have 0. A cell that did not run or could not tell has 4.
@@ -218,8 +218,8 @@ def run_exit_code(tasks: Sequence[TaskView], cells: Sequence[MatrixCell]) -> int
     return max(codes, key=EXIT_CODES_BY_SEVERITY.index)
 
 
-def _check_repaired(repaired: Sequence[str], experiments: Sequence[Document], matrix_run: MatrixRun) -> None:
-    names = {name for cell in matrix_run.positions.values() for name in (cell.service, cell.dependency)}
+def _check_repaired(repaired: Sequence[str], experiments: Sequence[Document], table_run: TableRun) -> None:
+    names = {name for cell in table_run.positions.values() for name in (cell.service, cell.dependency)}
     for experiment in experiments:
         probes = experiment.data["spec"].get("steadyState") or ()
         names.update(probe["parameters"]["service"] for probe in probes if probe["type"] == "service")
@@ -230,24 +230,24 @@ def _check_repaired(repaired: Sequence[str], experiments: Sequence[Document], ma
         )
 
 
-def _check_matrix_options(matrix_run: MatrixRun, *, parallel: bool, resume: bool) -> None:
-    if parallel and matrix_run.has_table:
+def _check_table_options(table_run: TableRun, *, parallel: bool, resume: bool) -> None:
+    if parallel and table_run.has_table:
         raise UsageError(
             "the experiments of a table cannot run in parallel, because the faults of one would spoil the others",
             hint="leave out --parallel",
         )
-    if resume and not matrix_run.has_table:
+    if resume and not table_run.has_table:
         raise UsageError(
             "--resume continues a table, which needs several experiments of `raftchaos init --service` or `--all`",
             hint="name their folder, or leave out --resume",
         )
 
 
-def _print_cell_notes(cells: Sequence[MatrixCell]) -> None:
+def _print_cell_notes(cells: Sequence[TableCell]) -> None:
     """Say whether the cell of a single experiment has changed or is accepted, and why a pass does not count."""
     from raftchaos.dependency_table.history_text import history_notes
     from raftchaos.dependency_table.text import OUTCOME_LABELS, remarks
-    from raftchaos.experiments.dependency_matrix import CellFinding
+    from raftchaos.experiments.table_cells import CellFinding
 
     for remark in remarks([cell for cell in cells if cell.finding is CellFinding.NOT_OBSERVED]):
         print_note(sanitize(f"{remark.subject}: {remark.text} {remark.advice}"))
@@ -259,29 +259,29 @@ def _choose_peers(
     peers: str, files: Sequence[Path], experiments: Sequence[Document], scheduled: Sequence[Document]
 ) -> str:
     """Return the API addresses to call, and start the peer of the files' project if necessary."""
-    if matrix_positions(experiments):
+    if cell_positions(experiments):
         return peers  # They belong to the cluster that has discovered their service.
     no_start_reason = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else None
     return ensure_peer(peers, files, no_start_reason=no_start_reason)
 
 
-def _outside_matrix(tasks: Sequence[TaskView], matrix: Sequence[MatrixCell]) -> list[TaskView]:
-    task_ids = {cell.task for cell in matrix}
+def _outside_table(tasks: Sequence[TaskView], table: Sequence[TableCell]) -> list[TaskView]:
+    task_ids = {cell.task for cell in table}
     return [task for task in tasks if task.id not in task_ids]
 
 
-def _summary_parts(tasks: Sequence[TaskView], matrix: Sequence[MatrixCell]) -> list[RenderableType]:
-    """Return the dependency matrix if there is one, and the verdicts of all other tasks."""
-    from raftchaos.cli.views.matrix import matrix_parts
+def _summary_parts(tasks: Sequence[TaskView], table: Sequence[TableCell]) -> list[RenderableType]:
+    """Return the dependency table if there is one, and the verdicts of all other tasks."""
+    from raftchaos.cli.views.table import table_parts
 
-    parts = matrix_parts(matrix) if matrix else []
-    if other_tasks := _outside_matrix(tasks, matrix):
+    parts = table_parts(table) if table else []
+    if other_tasks := _outside_table(tasks, table):
         parts.append(verdicts_table(other_tasks))
     return parts
 
 
 def _result_parts(
-    peers: str, output: str, tasks: Sequence[TaskView], matrix: Sequence[MatrixCell]
+    peers: str, output: str, tasks: Sequence[TaskView], table: Sequence[TableCell]
 ) -> list[RenderableType]:
     """Return the details of a single task, or the verdicts of several tasks followed by the causes of the failures."""
     from raftchaos.cli.tasks.task_reports import report_to_show
@@ -289,10 +289,10 @@ def _result_parts(
     from raftchaos.cli.views.task import diagnosis_parts, task_parts
     from raftchaos.common.verdict import Verdict
 
-    if len(tasks) == 1 and not matrix:
+    if len(tasks) == 1 and not table:
         return task_parts(tasks[0], report_to_show(peers, output, tasks[0]))
-    parts = _summary_parts(tasks, matrix)
-    for task in _outside_matrix(tasks, matrix):
+    parts = _summary_parts(tasks, table)
+    for task in _outside_table(tasks, table):
         if task.verdict is Verdict.FAILED and (diagnoses := diagnosis_parts(report_to_show(peers, output, task))):
             parts += [f"[bold]{escape(task.name)}[/]", *diagnoses]
     return [*parts, *unconfirmed_parts([fault for task in tasks for fault in task.unconfirmed_faults])]

@@ -38,8 +38,8 @@ from raftchaos.verdicts.wording.explanations import explain_verdict
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
     from raftchaos.client.api_client import Client
-    from raftchaos.dependency_table.run import MatrixRun
-    from raftchaos.experiments.dependency_matrix import MatrixCell
+    from raftchaos.dependency_table.run import TableRun
+    from raftchaos.experiments.table_cells import TableCell
     from raftchaos.experiments.validation.loader import Document
     from raftchaos.verdicts.report.junit import MissingReport
     from raftchaos.verdicts.results.report import TaskReport
@@ -261,23 +261,23 @@ class WaitOptions(NamedTuple):
     """Whether the experiments run at the same time instead of one after another."""
     reports: tuple[Path, ...]
     """The files to which the reports are written."""
-    matrix: MatrixRun
-    """The experiments that have a cell in the dependency matrix."""
+    table_run: TableRun
+    """The experiments that have a cell in the dependency table."""
     resume: bool
     """Whether the cells keep the results that the latest run has reached."""
     repaired: tuple[str, ...]
     """The services that an experiment has left broken, and that the user has repaired since."""
 
-    def table_cells(self, reports: Iterable[TaskReport | MissingReport]) -> list[MatrixCell]:
+    def table_cells(self, reports: Iterable[TaskReport | MissingReport]) -> list[TableCell]:
         """Return the cells of the run's table, or none if it has no table."""
-        return self.matrix.cells(reports) if self.matrix.has_table else []
+        return self.table_run.cells(reports) if self.table_run.has_table else []
 
 
-def check_reports(files: Sequence[Path], experiment_count: int, *, has_matrix: bool) -> None:
+def check_reports(files: Sequence[Path], experiment_count: int, *, has_table: bool) -> None:
     """Raise `UsageError` if the reports of this many experiments cannot be written to these files."""
     for file in files:
         check_report(file)
-        if experiment_count > 1 and file.suffix != _JUNIT_SUFFIX and not has_matrix:
+        if experiment_count > 1 and file.suffix != _JUNIT_SUFFIX and not has_table:
             raise UsageError(
                 f"the report {file} can hold only one experiment, but there are {experiment_count}",
                 hint="use JUnit (.xml), or write other formats afterward with `raftchaos report NAME "
@@ -299,7 +299,7 @@ async def run_experiments(
     also lists the experiments that were refused or never submitted. The reports have no moved metrics yet, and are
     appended to `written_reports`.
 
-    A run with a dependency matrix skips the experiments that a broken service affects.
+    A run with a dependency table skips the experiments that a broken service affects.
     """
     from raftchaos.dependency_table.run import with_repaired
     from raftchaos.verdicts.report.junit import MissingReport
@@ -322,7 +322,7 @@ async def run_experiments(
         has_all_reports = not any(isinstance(report, MissingReport) for report in reports.values())
         for file in options.reports:
             try:
-                if has_all_reports or options.matrix.has_table or file.suffix == _JUNIT_SUFFIX:
+                if has_all_reports or options.table_run.has_table or file.suffix == _JUNIT_SUFFIX:
                     write_run_report(list(reports.values()), options.table_cells(reports.values()), file)
             except RaftchaosError as error:
                 if ran_to_end:  # After an interrupted wait, raising this error would hide the original one.
@@ -334,14 +334,14 @@ async def _resume(
     client: Client, options: WaitOptions, finished: list[TaskView], reports: dict[str, TaskReport | MissingReport]
 ) -> None:
     """Add the results that the latest run has reached to `finished` and `reports`."""
-    matrix = options.matrix
-    await _wait_for_overlapping_tasks(client, list(matrix.positions), options)  # One may have outlived its command.
-    kept_reports = await matrix.resume(client, options.repaired, anomalies=bool(options.reports))
+    table_run = options.table_run
+    await _wait_for_overlapping_tasks(client, list(table_run.positions), options)  # One may have outlived its command.
+    kept_reports = await table_run.resume(client, options.repaired, anomalies=bool(options.reports))
     if kept_reports is None:
         print_note("The cluster knows no earlier run of these experiments, so all of them run.")
         return
     print_note(
-        f"Resuming the run of {format_local(matrix.started_ms)}: {len(kept_reports)} of {len(reports)} experiments "
+        f"Resuming the run of {format_local(table_run.started_ms)}: {len(kept_reports)} of {len(reports)} experiments "
         "keep their result."
     )
     for report in kept_reports:
@@ -360,24 +360,24 @@ async def _run_in_turn(
     """Run each experiment that has not finished yet. A refusal ends a run with a table only if nothing else runs."""
     from raftchaos.dependency_table.run import with_repaired
 
-    matrix = options.matrix
+    table_run = options.table_run
     resumed_names = {task.name for task in finished}
     refusals: list[RaftchaosError] = []
-    for experiment in matrix.ordered(experiments):
-        if experiment.name in resumed_names or matrix.is_blocked(experiment.name):
+    for experiment in table_run.ordered(experiments):
+        if experiment.name in resumed_names or table_run.is_blocked(experiment.name):
             continue
-        stamped = matrix.stamped(experiment)
+        stamped = table_run.stamped(experiment)
         if len(finished) == len(resumed_names):  # Any later experiment has to respect what the first one breaks.
             stamped = with_repaired(stamped, options.repaired)
         run_experiment = partial(_run_alone, client, stamped, documents, options, finished, reports)
         try:
-            await (repeat_while_too_slow(run_experiment) if matrix.has_table else run_experiment())
+            await (repeat_while_too_slow(run_experiment) if table_run.has_table else run_experiment())
         except (Refused, NotFound) as error:
             # A service that no longer exists must not keep all others from being tested.
-            if isinstance(error, Halted) or not matrix.has_table or experiment.name not in matrix.positions:
+            if isinstance(error, Halted) or not table_run.has_table or experiment.name not in table_run.positions:
                 raise
             refusals.append(error)
-        matrix.note_report(reports[experiment.name])
+        table_run.note_report(reports[experiment.name])
     if refusals and not finished:
         raise refusals[0]
 
@@ -396,13 +396,13 @@ async def _run_alone(
         try:
             return await _run_group(client, [experiment], documents, options, finished, reports)
         except Refused as error:
-            if isinstance(error, Halted) or not await options.matrix.refresh(client, [experiment.name]):
+            if isinstance(error, Halted) or not await options.table_run.refresh(client, [experiment.name]):
                 raise
 
 
 async def _wait_for_overlapping_tasks(client: Client, experiments: Sequence[str], options: WaitOptions) -> None:
     """Wait until no other cell that shares a service or a dependency with these experiments is running."""
-    while tasks := await options.matrix.refresh(client, experiments):
+    while tasks := await options.table_run.refresh(client, experiments):
         print_note(f"Waiting for the task {tasks[0]}, which tests the same service or dependency.")
         await watch_task(client, tasks[0], options.timeout)
 
@@ -448,7 +448,7 @@ async def _run_group(
     finally:
         for proxy_check in proxy_checks:
             proxy_check.cancel()
-        if options.reports or options.matrix.positions:
+        if options.reports or options.table_run.positions:
             for experiment, view in zip(group, submitted, strict=False):
                 try:
                     reports[experiment.name] = await client.report(

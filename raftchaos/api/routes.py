@@ -25,13 +25,13 @@ from raftchaos.api.handlers import (
     console,
     discovery,
     documents,
-    matrix,
     mutations,
     objectives,
     queries,
     reports,
     scenarios,
     schedules,
+    table,
     temporary_proxies,
 )
 from raftchaos.api.route_spec import Route, RouteHandler
@@ -41,8 +41,8 @@ from raftchaos.client.messages import objectives as objective_types
 from raftchaos.client.messages import scenarios as scenario_types
 from raftchaos.client.messages import schedules as schedule_types
 from raftchaos.client.messages.autopilot import AutopilotBody, AutopilotView, RejoinBody, RejoinResponse
-from raftchaos.client.messages.matrix import Matrix
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
+from raftchaos.client.messages.table import Matrix
 from raftchaos.client.messages.temporary_proxies import OwnedProxies, TemporaryProxyBody, UpstreamBody
 from raftchaos.common import limits
 from raftchaos.common.identity.roles import Role
@@ -223,7 +223,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     # Discovery makes every node work, and shows programs that no experiment has named, so viewers may not start it.
     _api("GET", "/discovery", Role.OPERATOR, discovery.service_map, ServiceMap, query=_DISCOVERY_QUERY),
     _api("GET", "/discovery/node", Role.OPERATOR, discovery.node_inventory, NodeInventory, query=_DISCOVERY_QUERY),
-    _api("GET", "/matrix", Role.VIEWER, matrix.matrix, Matrix, query=_CONSISTENCY_QUERY),
+    _api("GET", "/matrix", Role.VIEWER, table.table, Matrix, query=_CONSISTENCY_QUERY),
     _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media_type="text/event-stream"),
     _api("GET", "/audit", Role.ADMIN, queries.audit, access_types.AuditTrail, query=_AUDIT_QUERY),
     _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltResponse, body=cluster.HaltBody),

@@ -6,7 +6,7 @@ from typing import Final
 
 from raftchaos.client.base import OWN_STATUS_QUERY, ClientBase
 from raftchaos.client.messages.cluster import ClusterStatus
-from raftchaos.client.messages.matrix import Matrix
+from raftchaos.client.messages.table import Matrix
 from raftchaos.client.transport import PREFIX, ApiRequest
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, ServiceMap
 
@@ -30,7 +30,7 @@ class DiscoveryCalls(ClientBase):
         service_map: ServiceMap = await self._transport.call(request, timeout=timeout, attempt_timeout=timeout)
         return service_map
 
-    async def matrix(self) -> Matrix:
+    async def table(self) -> Matrix:
         """Return the latest results of each service under each fault at each of its dependencies."""
         return await self._get("/matrix", Matrix, fresh=True)
 

@@ -1,4 +1,4 @@
-"""Derive the cells of the dependency matrix from the reports of their experiments.
+"""Derive the cells of the dependency table from the reports of their experiments.
 
 A cell claims only what was seen. Any probe can show that a service degraded or stayed broken, but only the `service`
 probe shows that requests or work have met the fault. Without that, passing checks prove nothing.
@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.dependency_matrix import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceResult
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
+from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
 from raftchaos.measurements.probe_failures import SequenceFailed, SlowResponse
 from raftchaos.probes.spec.resolved import LAGGING_PROBE_TYPES, SourcePolicy
 from raftchaos.reports import fixes
@@ -66,18 +66,18 @@ def position_of(definition: CellDefinition) -> CellPosition | None:
     return CellPosition(definition.service, definition.dependency, FaultKind(definition.fault))
 
 
-def build_matrix(positions: Mapping[str, CellPosition], reports: Iterable[TaskReport]) -> list[MatrixCell]:
+def build_cells(positions: Mapping[str, CellPosition], reports: Iterable[TaskReport]) -> list[TableCell]:
     """Return a cell for each experiment that has a position. The keys of `positions` are the experiments' names."""
     reports_by_name = {report.task.name: report for report in reports}
     return [
         judge_cell(position, reports_by_name[name])
         if name in reports_by_name
-        else MatrixCell(position=position, experiment=name, outcome=CellOutcome.NOT_TESTED)
+        else TableCell(position=position, experiment=name, outcome=CellOutcome.NOT_TESTED)
         for name, position in positions.items()
     ]
 
 
-def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
+def judge_cell(position: CellPosition, report: TaskReport) -> TableCell:
     """Return the cell of a finished experiment."""
     task = report.task
     observed = _observed(report)
@@ -99,7 +99,7 @@ def judge_cell(position: CellPosition, report: TaskReport) -> MatrixCell:
     main_reasons = (*task.reasons[:1], *(reason for reason in task.reasons[1:] if reason.code != _SURVIVED_CODE))
     # The user of `init` has written no assertion, and the cell's label already says that the audit has failed.
     category = None if finding is CellFinding.LOST_WRITES else task.reason_category
-    return MatrixCell(
+    return TableCell(
         position=position,
         experiment=task.name,
         outcome=outcome,

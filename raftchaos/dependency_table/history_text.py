@@ -8,13 +8,13 @@ from datetime import UTC, datetime
 from typing import Final
 
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.dependency_matrix import CellOutcome, MatrixCell, PastResult
+from raftchaos.experiments.table_cells import CellOutcome, PastResult, TableCell
 
 ACCEPTED_MARK: Final = "~"
 CHANGED_MARK: Final = "*"
 
 
-def history_notes(cells: Sequence[MatrixCell], labels: Mapping[CellOutcome, str]) -> list[str]:
+def history_notes(cells: Sequence[TableCell], labels: Mapping[CellOutcome, str]) -> list[str]:
     """Return the notes that explain the marks, and why cells did not run. `labels` has the words for the outcomes."""
     notes = []
     for cell in cells:
@@ -47,5 +47,5 @@ def _past_text(result: PastResult, labels: Mapping[CellOutcome, str]) -> str:
     return f'on {ended:%Y-%m-%d at %H:%M} UTC, it {result.verdict} with "{label}"'
 
 
-def _passes_after_failure(cell: MatrixCell) -> bool:
+def _passes_after_failure(cell: TableCell) -> bool:
     return cell.verdict is Verdict.PASSED and cell.earlier is not None and cell.earlier.verdict is Verdict.FAILED

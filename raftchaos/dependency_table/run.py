@@ -1,4 +1,4 @@
-"""The part of `raftchaos run` that concerns the dependency matrix: what runs when, and what is skipped or resumed.
+"""The part of `raftchaos run` that concerns the dependency table: what runs when, and what is skipped or resumed.
 
 The experiments run one at a time. Outside of Kubernetes, the cluster counts every overlapping task as a confounder, so
 even two experiments without a common dependency could turn each other's failures into inconclusive verdicts.
@@ -19,15 +19,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.common.errors import NotFound
-from raftchaos.dependency_table.cells import build_matrix, judge_cell
+from raftchaos.dependency_table.cells import build_cells, judge_cell
 from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.dependency_matrix import CellFinding, CellPosition, FaultKind, MatrixCell, PastResult
+from raftchaos.experiments.table_cells import CellFinding, CellPosition, FaultKind, PastResult, TableCell
 from raftchaos.experiments.validation.cell import DIGEST_ANNOTATION, REPAIRED_ANNOTATION, RUN_ANNOTATION, acceptance_in
 from raftchaos.verdicts.results.report import TaskReport
 
 if TYPE_CHECKING:
     from raftchaos.client.api_client import Client
-    from raftchaos.client.messages.matrix import CellView
+    from raftchaos.client.messages.table import CellView
     from raftchaos.experiments.validation.loader import Document
     from raftchaos.verdicts.report.junit import MissingReport
 
@@ -41,9 +41,9 @@ def scenarios_of(orchestration: Document, documents: Sequence[Document]) -> list
     return [dict(document.data) for document in referenced_documents(orchestration, documents)]
 
 
-def matrix_positions(documents: Iterable[Document]) -> dict[str, CellPosition]:
-    """Return the position in the dependency matrix of each experiment that has one, by the experiment's name."""
-    from raftchaos.experiments.dependency_matrix import CellPosition
+def cell_positions(documents: Iterable[Document]) -> dict[str, CellPosition]:
+    """Return the position in the dependency table of each experiment that has one, by the experiment's name."""
+    from raftchaos.experiments.table_cells import CellPosition
 
     return {
         document.name: position
@@ -69,11 +69,11 @@ class _PlannedCell(NamedTuple):
     digest: str
 
 
-class MatrixRun:
+class TableRun:
     """The cells of one `raftchaos run`, and what the run has learned about them. Other experiments are passed over."""
 
     def __init__(self, experiments: Sequence[Document], documents: Sequence[Document]) -> None:
-        self.positions = matrix_positions(experiments)
+        self.positions = cell_positions(experiments)
         self.has_table = bool(self.positions) and len(experiments) > 1
         """Whether the results are shown as a table. A single experiment is shown in full instead."""
         self.started_ms = int(1000 * time.time())
@@ -118,14 +118,14 @@ class MatrixRun:
         identities = [self._planned[name].identity for name in experiments if name in self._planned]
         if not identities:
             return []
-        matrix = await client.matrix()
-        for view in matrix.cells:
+        table = await client.table()
+        for view in table.cells:
             identity = _CellIdentity(view.experiment, view.position, view.environment, view.namespace)
             if view.experiment in self._planned and self._planned[view.experiment].identity == identity:
                 self._stored[view.experiment] = view
         return [
             running.task
-            for running in matrix.running
+            for running in table.running
             if any(
                 identity.environment == running.environment
                 and _definition(identity.position).overlaps(_definition(running.position))
@@ -186,7 +186,7 @@ class MatrixRun:
         """Return whether an experiment must not run, because it needs a service that is broken."""
         return experiment in self._blockers
 
-    def cells(self, reports: Iterable[TaskReport | MissingReport]) -> list[MatrixCell]:
+    def cells(self, reports: Iterable[TaskReport | MissingReport]) -> list[TableCell]:
         """Return all cells with their acceptances, their earlier results, and the reasons why some did not run."""
         task_reports = {}
         errors = {}
@@ -196,7 +196,7 @@ class MatrixRun:
             elif report.error is not None:
                 errors[report.experiment] = report.error.message
         cells = []
-        for cell in build_matrix(self.positions, task_reports.values()):
+        for cell in build_cells(self.positions, task_reports.values()):
             name = cell.experiment
             ended_ms = task_reports[name].task.ended_ms if name in task_reports else None
             cells.append(

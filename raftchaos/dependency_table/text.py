@@ -1,4 +1,4 @@
-"""The wording of the dependency matrix, which the command line and all formats of reports share."""
+"""The wording of the dependency table, which the command line and all formats of reports share."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, assert_never
 from raftchaos.common.text import format_names
 from raftchaos.common.verdict import Verdict
 from raftchaos.dependency_table.history_text import ACCEPTED_MARK, CHANGED_MARK, history_notes
-from raftchaos.experiments.dependency_matrix import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
+from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
 from raftchaos.reports import fixes
 from raftchaos.verdicts.report.tables import Table
 
@@ -54,7 +54,7 @@ class Remark(NamedTuple):
     advice: str
 
 
-def matrix_table(cells: Sequence[MatrixCell]) -> Table:
+def build_table(cells: Sequence[TableCell]) -> Table:
     """Return a row for each dependency and then for the service's own instance, and a column for each event."""
     subjects = {(cell.position.service, cell.position.dependency) for cell in cells}
     faults = [fault for fault in FaultKind if any(cell.position.fault is fault for cell in cells)]
@@ -69,12 +69,12 @@ def _row_name(service: str, dependency: str | None) -> str:
     return f"{service}: {_INSTANCE_LABEL}" if dependency is None else f"{service} → {dependency}"
 
 
-def _label_at(position: CellPosition, cells: Sequence[MatrixCell]) -> str:
+def _label_at(position: CellPosition, cells: Sequence[TableCell]) -> str:
     labels = [cell_label(cell) for cell in cells if cell.position == position]
     return "; ".join(labels) or NO_EXPERIMENT
 
 
-def cell_label(cell: MatrixCell) -> str:
+def cell_label(cell: TableCell) -> str:
     """Return what happened in a cell, with marks if it has failed or changed."""
     label = describe_outcome(cell)
     if cell.has_changed:
@@ -84,7 +84,7 @@ def cell_label(cell: MatrixCell) -> str:
     return f"✗ {label}" if cell.verdict is Verdict.FAILED else label
 
 
-def describe_outcome(cell: MatrixCell) -> str:
+def describe_outcome(cell: TableCell) -> str:
     """Return the outcome of a cell with what qualifies it, such as "resumed, restarted (65 s)"."""
     label = OUTCOME_LABELS[cell.outcome]
     if cell.outcome is CellOutcome.UNKNOWN and cell.finding is CellFinding.REQUESTS_FAILED:
@@ -104,11 +104,11 @@ def cell_subject(position: CellPosition) -> str:
     return f"{_row_name(position.service, position.dependency)}, {event}"
 
 
-def _list_cells(cells: Sequence[MatrixCell]) -> str:
+def _list_cells(cells: Sequence[TableCell]) -> str:
     return "; ".join(cell_subject(cell.position) for cell in cells)
 
 
-def _notes(cells: Sequence[MatrixCell]) -> list[str]:
+def _notes(cells: Sequence[TableCell]) -> list[str]:
     verdicts = [cell.verdict for cell in cells if cell.is_applicable]
     counts = [
         f"{verdicts.count(verdict)} {verdict or 'not run'}" for verdict in (*Verdict, None) if verdict in verdicts
@@ -139,20 +139,20 @@ def _notes(cells: Sequence[MatrixCell]) -> list[str]:
     return notes
 
 
-def _has_gaps(cells: Sequence[MatrixCell]) -> bool:
+def _has_gaps(cells: Sequence[TableCell]) -> bool:
     """Return whether a dependency lacks an event that another one has."""
     positions = {cell.position for cell in cells if cell.position.dependency is not None}
     links = {(position.service, position.dependency) for position in positions}
     return len(positions) < len(links) * len({cell.position.fault for cell in cells})
 
 
-def remarks(cells: Sequence[MatrixCell]) -> list[Remark]:
+def remarks(cells: Sequence[TableCell]) -> list[Remark]:
     """Return a remark on each cell that calls for action, beginning with the failures."""
     ordered_cells = sorted(cells, key=lambda cell: cell.verdict is not Verdict.FAILED)
     return [remark for remark in map(remark_on, ordered_cells) if remark is not None]
 
 
-def remark_on(cell: MatrixCell) -> Remark | None:
+def remark_on(cell: TableCell) -> Remark | None:
     """Return what happened in a cell and what to do, or None if it calls for no action.
 
     The text begins with the outcome. The table may wrap that, but here it shares a line with the cell's subject.
@@ -166,7 +166,7 @@ def remark_on(cell: MatrixCell) -> Remark | None:
     return Remark(cell_subject(cell.position), f"{cell_label(cell)}: {explanation}.", advice)
 
 
-def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for each finding
+def _advice(cell: TableCell) -> str | None:  # noqa: C901 - one flat case for each finding
     service = cell.position.service
     dependency = cell.position.dependency or "each dependency"
     fix = cell.advice

@@ -1,4 +1,4 @@
-"""Adds the result of each finished task to its cell of the dependency matrix, however the task was started.
+"""Adds the result of each finished task to its cell of the dependency table, however the task was started.
 
 The result is judged from the task's report, as `raftchaos run` does for its table, so that both say the same. The
 replicated state shows which cells await a result, so a new leader completes what the old one has left.
@@ -17,7 +17,7 @@ from raftchaos.cluster.state_machine.commands import RecordCellResult
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.verdict import Verdict
 from raftchaos.dependency_table.cells import judge_cell, position_of
-from raftchaos.experiments.dependency_matrix import CellOutcome, MatrixCell
+from raftchaos.experiments.table_cells import CellOutcome, TableCell
 from raftchaos.node.context import PeerContext
 from raftchaos.node.wakeups import watch_state
 from raftchaos.verdicts.results.report import TaskReport
@@ -75,7 +75,7 @@ class CellRecorder:
         result = CellResult(cell.task, summary.ended_ms, judged.verdict or summary.verdict, judged.outcome.value)
         return cell.history.after(result, is_conclusive=judged.is_conclusive)
 
-    async def _judge(self, cell: StoredCell, summary: FinishedTask) -> MatrixCell | None:
+    async def _judge(self, cell: StoredCell, summary: FinishedTask) -> TableCell | None:
         position = position_of(cell.definition)
         if position is None:
             return None

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
-from raftchaos.experiments.dependency_matrix import FaultKind
+from raftchaos.experiments.table_cells import FaultKind
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.http_request import Json

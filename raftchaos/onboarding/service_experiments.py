@@ -17,9 +17,9 @@ from typing import Final, NamedTuple
 
 from raftchaos.common import limits
 from raftchaos.common.schema.names import sanitize_name
-from raftchaos.experiments.dependency_matrix import CellPosition, FaultKind
 from raftchaos.experiments.resolved import SERVICE_RECOVERY_TIMEOUT_SECONDS
 from raftchaos.experiments.spec.documents import API_VERSION
+from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceLink, ServiceMap
 from raftchaos.onboarding.dependency_events import EVENT_BUILDERS, Event, fault_step

@@ -66,7 +66,7 @@ class ClusterState(ExecutionState, frozen=True):
     """The number of undelivered notices that were dropped because `notices` was full."""
     autopilot: AutopilotState = field(default_factory=AutopilotState)
     cells: dict[CellKey, StoredCell] = field(default_factory=dict)
-    """The cells of the dependency matrix, beginning with the one that ran longest ago. Their size is limited."""
+    """The cells of the dependency table, beginning with the one that ran longest ago. Their size is limited."""
 
     @property
     def halted(self) -> bool:

@@ -1,4 +1,4 @@
-"""Validation of the annotations that give an experiment a cell in the dependency matrix."""
+"""Validation of the annotations that give an experiment a cell in the dependency table."""
 
 from __future__ import annotations
 
@@ -9,12 +9,7 @@ from typing import Final
 from raftchaos.common.schema.errors import format_value
 from raftchaos.common.schema.violations import InvalidValue
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH, CellDefinition
-from raftchaos.experiments.dependency_matrix import (
-    DEPENDENCY_ANNOTATION,
-    FAULT_ANNOTATION,
-    SERVICE_ANNOTATION,
-    FaultKind,
-)
+from raftchaos.experiments.table_cells import DEPENDENCY_ANNOTATION, FAULT_ANNOTATION, SERVICE_ANNOTATION, FaultKind
 from raftchaos.experiments.validation.faults import ValidationContext
 
 ACCEPTED_ANNOTATION: Final = "raftchaos.io/accepted"

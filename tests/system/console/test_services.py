@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.experiments.dependency_matrix import CellPosition, FaultKind
+from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import pytest
 
-from raftchaos.experiments.dependency_matrix import CellPosition, FaultKind
+from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from raftchaos.cli.init.service import ServiceOptions, _audit_note, _declare, _discovery_notes, plan_notes
 from raftchaos.common.network.tcp_address import TcpAddress
-from raftchaos.experiments.dependency_matrix import FaultKind
 from raftchaos.experiments.resolved import AssertionKind, ResolvedOrchestration
+from raftchaos.experiments.table_cells import FaultKind
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
 from raftchaos.faults.discovery.naming import NO_CONTAINERS, CgroupMembership, name_service, parse_cgroups
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind

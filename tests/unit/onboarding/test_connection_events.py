@@ -7,7 +7,7 @@ import json
 import pytest
 
 from raftchaos.cli.init.service import plan_notes
-from raftchaos.experiments.dependency_matrix import FaultKind
+from raftchaos.experiments.table_cells import FaultKind
 from raftchaos.experiments.validation.loader import load_files, resolve
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import MappedService, ServiceInstance

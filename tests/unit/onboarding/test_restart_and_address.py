@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from raftchaos.experiments.dependency_matrix import FaultKind
 from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.table_cells import FaultKind
 from raftchaos.experiments.validation.loader import load_files, resolve
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import MappedService, ServiceInstance

@@ -6,6 +6,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+
 from tests.unit.raft.random_faults import run_seed
 
 QUICK_SEEDS = (0, 9, 26)

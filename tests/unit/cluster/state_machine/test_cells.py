@@ -1,4 +1,4 @@
-"""Tests that the replicated state keeps the latest results of each cell of the dependency matrix."""
+"""Tests that the replicated state keeps the latest results of each cell of the dependency table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The dependency matrix: how a service fared under each kind of fault at each of its dependencies.
+"""The dependency table: how a service fared under each kind of fault at each of its dependencies.
 
 Each *cell* is the result of one experiment, whose annotations say where it belongs. `raftchaos init --service` writes
 such experiments, and `raftchaos.dependency_table` derives the cells from their reports.
@@ -20,7 +20,7 @@ FAULT_ANNOTATION: Final = "raftchaos.io/fault"
 
 
 class FaultKind(StrEnum):
-    """A column of the matrix: an event at a dependency."""
+    """A column of the table: an event at a dependency."""
 
     SLOW = "slow"
     ERRORS = "errors"
@@ -33,7 +33,7 @@ class FaultKind(StrEnum):
 
 
 class CellPosition(ApiObject, frozen=True):
-    """The place of an experiment in the matrix."""
+    """The place of an experiment in the table."""
 
     service: str
     dependency: str | None
@@ -130,7 +130,7 @@ class PastResult(ApiObject, frozen=True):
     outcome: CellOutcome
 
 
-class MatrixCell(ApiObject, frozen=True, kw_only=True):
+class TableCell(ApiObject, frozen=True, kw_only=True):
     """The result of one experiment. `task` and `verdict` are null if the experiment has no report."""
 
     position: CellPosition

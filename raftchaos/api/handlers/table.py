@@ -1,4 +1,4 @@
-"""The handler that lists the latest results of the cells of the dependency matrix."""
+"""The handler that lists the latest results of the cells of the dependency table."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from raftchaos.api.context import Context, compute_view, json_response, read_state
-from raftchaos.client.messages.matrix import CellView, Matrix, RunningCell
+from raftchaos.client.messages.table import CellView, Matrix, RunningCell
 from raftchaos.cluster.state.cells import CellResult, StoredCell
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.dependency_table.cells import position_of
-from raftchaos.experiments.dependency_matrix import CellOutcome, CellPosition, PastResult
 from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.experiments.table_cells import CellOutcome, CellPosition, PastResult
 
 
-async def matrix(context: Context, request: web.Request) -> web.StreamResponse:
+async def table(context: Context, request: web.Request) -> web.StreamResponse:
     """List the latest results of each service under each fault at each of its dependencies."""
     read = await read_state(context, request)
-    return json_response(replace(await compute_view(matrix_view, read.state), **read.envelope))
+    return json_response(replace(await compute_view(table_view, read.state), **read.envelope))
 
 
-def matrix_view(state: ClusterState) -> Matrix:
+def table_view(state: ClusterState) -> Matrix:
     """Return the cells of a state, without any that only a later release understands."""
     cells = [_cell_view(position, cell) for cell in state.cells.values() if (position := position_of(cell.definition))]
     running = []

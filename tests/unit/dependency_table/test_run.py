@@ -14,10 +14,10 @@ from raftchaos.cli.commands.run import run_exit_code
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.verdict import Verdict
 from raftchaos.dependency_table import formats, text
-from raftchaos.dependency_table.run import MatrixRun, with_repaired
-from raftchaos.experiments.dependency_matrix import CellOutcome, CellPosition, FaultKind, PastResult
+from raftchaos.dependency_table.run import TableRun, with_repaired
 from raftchaos.experiments.reasons.execution import DependencyStayedDown, NoOpenConnection
 from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.experiments.table_cells import CellOutcome, CellPosition, FaultKind, PastResult
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.experiments.validation.loader import Document, load_files, parse_submission, resolve
 from raftchaos.measurements.probe_failures import UnexpectedStatus
@@ -41,8 +41,8 @@ def experiment(name: str, **annotations: Any) -> Document:
     return load_files([(f"{name}.json", json.dumps(document))])[0]
 
 
-def matrix_run(*experiments: Document) -> MatrixRun:
-    return MatrixRun(experiments, experiments)
+def table_run(*experiments: Document) -> TableRun:
+    return TableRun(experiments, experiments)
 
 
 def broken_report(name: str) -> TaskReport:
@@ -58,9 +58,9 @@ def test_repaired_services_reach_the_cluster() -> None:
 def test_callers_run_first_and_restarts_last() -> None:
     names = ["api-db-slow", "api-db-restart", "api-db-failover", "web-api-down", "web-api-slow"]
     experiments = [experiment(name) for name in names]
-    ordered = [document.name for document in matrix_run(*experiments).ordered(experiments)]
+    ordered = [document.name for document in table_run(*experiments).ordered(experiments)]
     assert ordered == ["web-api-down", "web-api-slow", "api-db-slow", "api-db-failover", "api-db-restart"]
-    assert matrix_run(*experiments[:3]).ordered(experiments[:3]) == experiments[:3]
+    assert table_run(*experiments[:3]).ordered(experiments[:3]) == experiments[:3]
 
 
 def test_a_broken_service_blocks_itself_and_its_callers_but_no_other() -> None:
@@ -73,12 +73,12 @@ def test_a_broken_service_blocks_itself_and_its_callers_but_no_other() -> None:
         "mail-db-down",
         "db-s3-down",
     ]
-    run = matrix_run(*map(experiment, names))
+    run = table_run(*map(experiment, names))
     report = broken_report("api-db-down")
     run.note_report(report)
     assert [name for name in names if not run.is_blocked(name)] == ["mail-db-down", "db-s3-down"]
     assert [cell.blocked_by for cell in run.cells([report])] == [None, "api", "api", "api", "api", None, None]
-    assert "api may still be broken, so 4 of" in " ".join(text.matrix_table(run.cells([report])).notes)
+    assert "api may still be broken, so 4 of" in " ".join(text.build_table(run.cells([report])).notes)
 
 
 @pytest.mark.parametrize(
@@ -87,14 +87,14 @@ def test_a_broken_service_blocks_itself_and_its_callers_but_no_other() -> None:
 def test_a_resumed_run_skips_a_broken_service_until_it_is_repaired(
     edited: list[str], repaired: list[str], is_blocked: bool
 ) -> None:
-    run = matrix_run(*map(experiment, ["api-db-down", "api-db-slow", "mail-db-slow"]))
+    run = table_run(*map(experiment, ["api-db-down", "api-db-slow", "mail-db-slow"]))
     report = broken_report("api-db-down")
     assert run.adopt([report], edited, repaired) == ([] if edited else [report])
     assert (run.is_blocked("api-db-slow"), run.is_blocked("mail-db-slow")) == (is_blocked, False)
 
 
 def test_a_repair_need_not_be_stated_twice() -> None:
-    run = matrix_run(*map(experiment, ["api-db-down", "api-db-slow", "api-db-errors"]))
+    run = table_run(*map(experiment, ["api-db-down", "api-db-slow", "api-db-errors"]))
     broken = broken_report("api-db-down")
     later_task = replace(broken.task, name="api-db-slow", ended_ms=broken.task.ended_ms + 1, verdict=Verdict.PASSED)
     run.adopt([broken, replace(broken, task=later_task)], (), ())
@@ -103,7 +103,7 @@ def test_a_repair_need_not_be_stated_twice() -> None:
 
 def test_a_dependency_that_stays_down_blocks_all_its_callers() -> None:
     names = ["api-db-restart", "api-mq-restart", "mail-db-restart", "db-s3-restart", "cron-mq-restart"]
-    run = matrix_run(*map(experiment, names))
+    run = table_run(*map(experiment, names))
     report = broken_report("api-db-restart")
     reasons = (reason_view(DependencyStayedDown("db", "restarts")),)
     report = replace(report, task=replace(report.task, verdict=Verdict.INCONCLUSIVE, reasons=reasons))
@@ -115,22 +115,22 @@ def test_a_dependency_that_stays_down_blocks_all_its_callers() -> None:
 
 def test_an_accepted_failure_is_shown_and_does_not_fail_the_run() -> None:
     report = broken_report("api-db-down")
-    assert run_exit_code([report.task], matrix_run(experiment("api-db-down")).cells([report])) == 1
+    assert run_exit_code([report.task], table_run(experiment("api-db-down")).cells([report])) == 1
     accepted = experiment("api-db-down", **{ACCEPTED_ANNOTATION: "see\nticket 7"})
-    cells = matrix_run(accepted).cells([report])
+    cells = table_run(accepted).cells([report])
     assert run_exit_code([report.task], cells) == 0
     assert text.cell_label(cells[0]).startswith("~ ")
-    assert "is accepted: see ticket 7" in " ".join(text.matrix_table(cells).notes)
+    assert "is accepted: see ticket 7" in " ".join(text.build_table(cells).notes)
     assert "<failure" not in formats.render(cells, [report], "junit")
 
 
 def test_an_acceptance_covers_neither_a_failed_revert_nor_what_did_not_run() -> None:
     accepted = experiment("api-db-down", **{ACCEPTED_ANNOTATION: "known"})
     report = broken_report("api-db-down")
-    cells = matrix_run(accepted, experiment("api-db-slow")).cells([report, MissingReport("api-db-slow")])
+    cells = table_run(accepted, experiment("api-db-slow")).cells([report, MissingReport("api-db-slow")])
     assert run_exit_code([report.task], cells) == 4
     report = replace(report, task=replace(report.task, status=TaskStatus.REVERT_FAILED))
-    assert run_exit_code([report.task], matrix_run(accepted).cells([report])) != 0
+    assert run_exit_code([report.task], table_run(accepted).cells([report])) != 0
 
 
 @pytest.mark.parametrize(("status", "exit_code"), [(TaskStatus.COMPLETED, 0), (TaskStatus.CANCELLED, 4)])
@@ -138,26 +138,26 @@ def test_an_event_that_does_not_apply_neither_passes_nor_fails_the_run(status: T
     report = broken_report("api-db-failover")
     reasons = (reason_view(NoOpenConnection("dead_connections", "silent")),)
     report = replace(report, task=replace(report.task, status=status, verdict=Verdict.INCONCLUSIVE, reasons=reasons))
-    cells = matrix_run(experiment("api-db-failover")).cells([report])
+    cells = table_run(experiment("api-db-failover")).cells([report])
     assert run_exit_code([report.task], cells) == exit_code
-    assert ("Experiments: 1 did not apply." in text.matrix_table(cells).notes[0]) == (exit_code == 0)
+    assert ("Experiments: 1 did not apply." in text.build_table(cells).notes[0]) == (exit_code == 0)
     assert bool(re.search("<failure|<error", formats.render(cells, [report], "junit"))) == (exit_code != 0)
 
 
 @pytest.mark.parametrize(("other", "has_gaps"), [("api-cache-down", False), ("api-cache-slow", True)])
 def test_an_event_without_an_experiment_is_said_to_be_untested(other: str, has_gaps: bool) -> None:
-    cells = matrix_run(experiment("api-db-down"), experiment(other)).cells([])
-    assert ("has no experiment" in " ".join(text.matrix_table(cells).notes)) == has_gaps
+    cells = table_run(experiment("api-db-down"), experiment(other)).cells([])
+    assert ("has no experiment" in " ".join(text.build_table(cells).notes)) == has_gaps
 
 
 def test_a_change_is_marked_and_an_untested_failure_is_recalled() -> None:
-    run = matrix_run(experiment("api-db-down"), experiment("api-db-slow"))
+    run = table_run(experiment("api-db-down"), experiment("api-db-slow"))
     failing, untested = run.cells([broken_report("api-db-down")])
     failure = PastResult("t", 0, Verdict.FAILED, CellOutcome.NOT_RECOVERED)
     assert not replace(failing, earlier=failure).has_changed
     changed = replace(failing, earlier=PastResult("t", 0, Verdict.PASSED, CellOutcome.SURVIVED))
     assert text.cell_label(changed).endswith("*")
-    notes = text.matrix_table([changed, replace(untested, earlier=failure)]).notes
+    notes = text.build_table([changed, replace(untested, earlier=failure)]).notes
     assert '* api-db-down has changed: on 1970-01-01 at 00:00 UTC, it passed with "survived".' in notes
     assert any(note.startswith("api-db-slow was not tested again") for note in notes)
 
@@ -165,7 +165,7 @@ def test_a_change_is_marked_and_an_untested_failure_is_recalled() -> None:
 def test_the_stamp_reaches_the_cluster_and_changes_with_the_file() -> None:
     digests = set()
     for document in (experiment("api-db-down"), experiment("api-db-down", **{ACCEPTED_ANNOTATION: "known"})):
-        run = matrix_run(document, experiment("api-db-slow"))
+        run = table_run(document, experiment("api-db-slow"))
         (resolved,) = resolve(load_files([("stamped.json", json.dumps(run.stamped(document).source_data))]))
         assert resolved.cell is not None
         assert resolved.cell.run_started_ms == run.started_ms

@@ -1,4 +1,4 @@
-"""Tests of the dependency matrix: its cells, its wording and its reports."""
+"""Tests of the dependency table: its cells, its wording and its reports."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
 from raftchaos.dependency_table import formats, text
-from raftchaos.dependency_table.cells import build_matrix, judge_cell
-from raftchaos.experiments.dependency_matrix import CellFinding, CellOutcome, CellPosition, FaultKind, PastResult
+from raftchaos.dependency_table.cells import build_cells, judge_cell
 from raftchaos.experiments.reasons.assertions import DefectiveWrites, WritesVerified
 from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, NoOpenConnection
 from raftchaos.experiments.reasons.explanation import AnyReason
@@ -24,6 +23,7 @@ from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, 
 from raftchaos.experiments.reasons.steady_state import Confounded, NotRecoveredUnderFault, OtherTasksActive
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
+from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, PastResult
 from raftchaos.measurements.probe_failures import ProbeFailure, ResponseTimeout, SlowResponse, UnexpectedStatus
 from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.reports import fixes
@@ -149,7 +149,7 @@ def test_errors_that_do_not_apply_are_named_as_unchecked(verdict: Verdict, outco
     task = replace(report.task, reasons=(reason_view(ErrorsDoNotApply("redis_error", "errors", "encrypts")),))
     cell = judge_cell(DOWN, replace(report, task=task))
     assert (cell.outcome, text.remark_on(cell)) == (outcome, None)
-    assert any("encrypts its calls" in note for note in text.matrix_table([cell]).notes)
+    assert any("encrypts its calls" in note for note in text.build_table([cell]).notes)
 
 
 def test_an_instance_whose_pages_decide_its_cell_is_not_said_to_have_jobs() -> None:
@@ -236,7 +236,7 @@ def test_a_restart_is_always_shown(verdict: Verdict) -> None:
 def test_only_an_audit_checks_the_jobs_of_a_worker(audit_passed: bool | None, label: str, is_unchecked: bool) -> None:
     report = recovered(Verdict.FAILED if audit_passed is False else Verdict.PASSED, None, RESUMED)
     audit = AssertionOutcome("audit", audit_passed, "", AssertionKind.AUDIT)
-    table = text.matrix_table([judge_cell(DOWN, with_service(report, assertions=(audit,)))])
+    table = text.build_table([judge_cell(DOWN, with_service(report, assertions=(audit,)))])
     assert table.rows == [["shop → db", label]]
     assert any("whether shop lost jobs" in note for note in table.notes) == is_unchecked
 
@@ -253,7 +253,7 @@ def test_a_failed_audit_is_not_called_an_assertion() -> None:
 def test_a_pass_after_a_failure_is_not_presented_as_a_fix(earlier_verdict: Verdict) -> None:
     earlier = PastResult("task-1", 0, earlier_verdict, CellOutcome.RESUMED)
     cell = replace(judge_cell(DOWN, recovered(Verdict.PASSED, None, RESUMED)), earlier=earlier)
-    notes = " ".join(text.matrix_table([cell]).notes)
+    notes = " ".join(text.build_table([cell]).notes)
     has_failed = earlier_verdict is Verdict.FAILED
     assert ("it failed, although the service resumed (task task-1)" in notes) == has_failed
     assert ("One pass does not show" in notes) == has_failed
@@ -306,19 +306,19 @@ def test_the_table_mentions_the_errors_of_a_redirect() -> None:
     report = recovered(Verdict.PASSED, None)
     disturbed = with_reason(report, RedirectErrorsIgnored(at_start=4, at_end=5))
     cells = [judge_cell(DOWN, report), judge_cell(replace(DOWN, fault=FaultKind.ERRORS), disturbed)]
-    assert "did not count: shop → db, errors." in " ".join(text.matrix_table(cells).notes)
+    assert "did not count: shop → db, errors." in " ".join(text.build_table(cells).notes)
 
 
 def test_the_table_tells_an_experiment_that_has_not_run_from_an_event_that_does_not_apply() -> None:
     positions = {"later": CUT_OFF, "next": replace(DOWN, fault=FaultKind.FAILOVER), BROKEN.task.name: DOWN}
-    table = text.matrix_table(build_matrix(positions, [BROKEN]))
+    table = text.build_table(build_cells(positions, [BROKEN]))
     assert table.headers == ["dependency", "long outage", "failover"]
     assert table.rows == [["shop → db", "✗ did not recover (10 s)", "not run"], ["shop: one instance", "not run", "-"]]
 
 
 @pytest.mark.parametrize("form", ["html", "markdown", "junit"])
 def test_each_report_has_the_cells_and_the_advice(form: str) -> None:
-    cells = build_matrix({BROKEN.task.name: replace(DOWN, dependency="<db>"), "later": CUT_OFF}, [BROKEN])
+    cells = build_cells({BROKEN.task.name: replace(DOWN, dependency="<db>"), "later": CUT_OFF}, [BROKEN])
     document = formats.render(cells, [BROKEN, MissingReport("later")], form)
     for expected in ("did not recover", "not run", "long outage", "Restart shop", "Find what delays"):
         assert expected in document
@@ -327,7 +327,7 @@ def test_each_report_has_the_cells_and_the_advice(form: str) -> None:
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
 def test_the_report_has_the_details_of_each_experiment(form: str) -> None:
-    document = formats.render(build_matrix({BROKEN.task.name: DOWN}, [BROKEN]), [BROKEN], form)
+    document = formats.render(build_cells({BROKEN.task.name: DOWN}, [BROKEN]), [BROKEN], form)
     for expected in (f"{BROKEN.task.name}: failed", "Why it failed", "Calls through the proxies", BROKEN.task.id):
         assert expected in document
 

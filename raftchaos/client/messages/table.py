@@ -1,9 +1,9 @@
-"""The response that lists the latest results of the cells of the dependency matrix."""
+"""The response that lists the latest results of the cells of the dependency table."""
 
 from __future__ import annotations
 
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse
-from raftchaos.experiments.dependency_matrix import CellPosition, PastResult
+from raftchaos.experiments.table_cells import CellPosition, PastResult
 
 
 class CellView(ApiObject, frozen=True, kw_only=True):

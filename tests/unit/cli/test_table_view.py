@@ -1,20 +1,20 @@
-"""The layout of the dependency matrix in a terminal."""
+"""The layout of the dependency table in a terminal."""
 
 from __future__ import annotations
 
 import pytest
 
-from raftchaos.cli.views.matrix import MAX_WIDTH, matrix_parts, table_lines
 from raftchaos.cli.views.output import render
+from raftchaos.cli.views.table import MAX_WIDTH, table_lines, table_parts
 from raftchaos.common.verdict import Verdict
-from raftchaos.dependency_table.text import matrix_table
-from raftchaos.experiments.dependency_matrix import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
+from raftchaos.dependency_table.text import build_table
+from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
 
 
-def failed_row(dependency: str, outcome: CellOutcome, restarts: int = 0) -> list[MatrixCell]:
+def failed_row(dependency: str, outcome: CellOutcome, restarts: int = 0) -> list[TableCell]:
     """Return a cell for each event."""
     return [
-        MatrixCell(
+        TableCell(
             position=CellPosition("worker", dependency, fault),
             experiment=fault,
             outcome=outcome,
@@ -30,7 +30,7 @@ def failed_row(dependency: str, outcome: CellOutcome, restarts: int = 0) -> list
 @pytest.mark.parametrize("dependency", ["db", "a-database-with-a-long-name.eu-west-1.example:5432"])
 @pytest.mark.parametrize("outcome", CellOutcome)
 def test_seven_columns_fit_and_no_name_is_split(dependency: str, outcome: CellOutcome) -> None:
-    lines = table_lines(matrix_table(failed_row(dependency, outcome, restarts=1)), MAX_WIDTH)
+    lines = table_lines(build_table(failed_row(dependency, outcome, restarts=1)), MAX_WIDTH)
     assert lines is not None
     assert max(map(len, lines)) <= MAX_WIDTH
     assert lines[0].startswith(" dependency  ")
@@ -38,15 +38,15 @@ def test_seven_columns_fit_and_no_name_is_split(dependency: str, outcome: CellOu
 
 
 def test_labels_are_wrapped_only_if_necessary() -> None:
-    lines = table_lines(matrix_table(failed_row("db", CellOutcome.NOT_RECOVERED)[:2]), MAX_WIDTH)
+    lines = table_lines(build_table(failed_row("db", CellOutcome.NOT_RECOVERED)[:2]), MAX_WIDTH)
     assert lines is not None
     assert lines[2:] == [" worker → db  ✗ did not recover  ✗ did not recover"]
 
 
 def test_a_narrow_terminal_gets_no_columns() -> None:
-    assert table_lines(matrix_table(failed_row("db", CellOutcome.DEGRADED)), 60) is None
+    assert table_lines(build_table(failed_row("db", CellOutcome.DEGRADED)), 60) is None
 
 
 def test_a_failure_shares_a_line_with_its_dependency(capsys: pytest.CaptureFixture[str]) -> None:
-    render(*matrix_parts(failed_row("[red]store", CellOutcome.NOT_RECOVERED)))
+    render(*table_parts(failed_row("[red]store", CellOutcome.NOT_RECOVERED)))
     assert "worker → [red]store, errors: ✗ did not recover" in capsys.readouterr().out

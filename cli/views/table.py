@@ -1,4 +1,4 @@
-"""Shows the dependency matrix at the end of `raftchaos run`.
+"""Shows the dependency table at the end of `raftchaos run`.
 
 Seven columns of whole labels would need about 200 characters. So the labels are wrapped if necessary, and in a narrow
 terminal each cell gets a line. A dependency's name is never split, because users copy it and search for it.
@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from raftchaos.cli.views.output import escape, output_width, sanitize, table
-from raftchaos.dependency_table.text import NO_EXPERIMENT, matrix_table, remarks
-from raftchaos.experiments.dependency_matrix import MatrixCell
+from raftchaos.dependency_table.text import NO_EXPERIMENT, build_table, remarks
+from raftchaos.experiments.table_cells import TableCell
 from raftchaos.verdicts.report.tables import Table
 
 if TYPE_CHECKING:
@@ -29,9 +29,9 @@ _GAP: Final = "  "
 _NO_BREAK_SPACE: Final = "\N{NO-BREAK SPACE}"
 
 
-def matrix_parts(cells: Sequence[MatrixCell]) -> list[RenderableType]:
+def table_parts(cells: Sequence[TableCell]) -> list[RenderableType]:
     """Return the table of dependencies against faults, its notes, and what to do about each failure."""
-    content = matrix_table(cells)
+    content = build_table(cells)
     parts: list[RenderableType] = []
     if lines := table_lines(content, min(output_width(), MAX_WIDTH)):
         parts += ["", f"[bold]{escape(lines[0])}[/]", *map(escape, lines[1:]), ""]
