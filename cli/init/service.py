@@ -43,8 +43,8 @@ from raftchaos.common.text import format_names
 from raftchaos.dependency_table.text import EVENT_LABELS
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
+from raftchaos.faults.parameters.network_parameters import is_dns_name
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceMap
-from raftchaos.faults.spec.network_parameters import is_dns_name
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.node.config import default_data_dir
 from raftchaos.onboarding.application import ApplicationDraft, draft_application, repeat_reads

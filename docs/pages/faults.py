@@ -10,10 +10,10 @@ from typing import Final, NamedTuple
 from raftchaos.common.schema.base import FieldInfo, SpecModel, document_fields, find_nested_model
 from raftchaos.common.schema.fault_type import TIMING_PARAMETERS, Every, FaultType, Pulse
 from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
+from raftchaos.faults.parameters.network_parameters import NamespaceParameters, NetworkParameters
+from raftchaos.faults.parameters.process_selector import ProcessSelection
 from raftchaos.faults.runtime.capabilities import REQUIREMENTS
 from raftchaos.faults.spec.catalog_text import escape_table_cell, render_field_table, sort_by_symptom
-from raftchaos.faults.spec.network_parameters import NamespaceParameters, NetworkParameters
-from raftchaos.faults.spec.process_selector import ProcessSelection
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.proxy.spec.fault_parameters import ConnectionFaultParameters, ProxyParameters
 

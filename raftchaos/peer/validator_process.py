@@ -45,6 +45,7 @@ _PRELOADED_PACKAGES: Final = (
     "raftchaos.proxy.catalog",
     "raftchaos.proxy.spec",
     "raftchaos.faults.catalog",
+    "raftchaos.faults.parameters",
     "raftchaos.faults.spec",
     "raftchaos.verdicts.results",
     "raftchaos.experiments.spec",

@@ -97,6 +97,11 @@ class Parameters(SpecModel):
         return parameters
 
     @classmethod
+    def ends_connections(cls, parameters: Mapping[str, Any]) -> bool:
+        """Return whether the fault does nothing but end connections, given its parameters by their document names."""
+        return False
+
+    @classmethod
     def field_names(cls) -> list[str]:
         """Return the parameter names that documents use, in declaration order but with `pulse` and `every` last."""
         return sorted(document_keys(cls), key=lambda name: name in TIMING_PARAMETERS)
@@ -145,10 +150,17 @@ REDIRECT_PARAMETERS: Final = (*SELECTION_PARAMETERS, SPEAKS_HTTP_PARAMETER)
 ParametersClass = type[Parameters]
 Symptom = Literal["slow", "down", "wrong", "overloaded", "other"]
 """The way in which the users of a service notice a fault."""
+Resource = Literal["cpuTime", "diskSpace", "files", "memory", "other"]
+"""The resource that a fault consumes."""
 
 
 class FaultType(Struct, frozen=True, kw_only=True):
-    """An entry in the catalog of faults."""
+    """An entry in the catalog of faults.
+
+    The fields from `stays_in_pods` on are the type's *traits*. Validation and verdicts ask for a trait, and never for
+    the name of a type. Every trait has a default here, so that a new one breaks no plug-in. If that default could let
+    an experiment pass wrongly, the entries of built-in faults (`HostFaultType`, `ProxyFaultType`) require the trait.
+    """
 
     type: str
     kind: Literal["continuous", "oneShot"]
@@ -178,6 +190,32 @@ class FaultType(Struct, frozen=True, kw_only=True):
     """
     example: Mapping[str, Any] = field(default_factory=dict)
     """The smallest useful set of parameters, by their names in documents."""
+
+    stays_in_pods: bool = False
+    """Whether the fault acts only inside the pods that it targets, and uses up nothing that they share with others.
+
+    A fault that consumes a node's CPU, memory or disks, acts on the node itself, or runs arbitrary commands does not.
+    It may then be the cause of a failure in any other experiment.
+    """
+    acts_on_node_of_pods: bool = False
+    """Whether the fault acts on a whole node even if its step selects pods."""
+    affects_calls_unevenly: bool = False
+    """Whether the fault by its nature spares some calls or connections, so that one call says little about the next."""
+    depends_on_request_rate: bool = False
+    """Whether the effect depends on the rate of requests, to which the probes contribute."""
+    call_delay: Literal["latencyMs", "unbounded"] | None = None
+    """How long a proxy holds every call that the fault selects: for the parameter `latencyMs`, or until the fault ends.
+
+    None if no least delay is known. A probe that does not show this delay has not reached the dependency.
+    """
+    refuses_connections: bool = False
+    """Whether the fault refuses new connections, so that another fault of the step may find none to end."""
+    counts_open_connections: bool = False
+    """Whether the fault counts every open connection as affected, so that no effect means that there was none."""
+    consumed_resource: Resource = "other"
+    """The resource whose amounts the counters `requested` and `reached` give."""
+    competes_for_resource: bool = False
+    """Whether the fault competes with the service for its resource, and thus cannot get all that it requests."""
 
     def __post_init__(self) -> None:
         timing_field = "every" if self.kind == "oneShot" else "pulse"

@@ -9,13 +9,12 @@ from __future__ import annotations
 
 from typing import Literal
 
+from raftchaos.common.schema.fault_type import Resource
 from raftchaos.common.schema.reason import BaseReason, NameSample
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
 from raftchaos.measurements.probe_failures import ProbeFailure
 from raftchaos.proxy.results.coverage import Miss
 
-Resource = Literal["cpuTime", "diskSpace", "files", "memory", "other"]
-"""The resource that a fault consumes."""
 StepOutcome = Literal["failed", "lost", "notRun"]
 """The outcome of an unsuccessful step."""
 

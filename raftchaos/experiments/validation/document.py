@@ -95,7 +95,7 @@ from raftchaos.experiments.validation.steps import (
     variables_in_conditions,
 )
 from raftchaos.experiments.validation.unsupported_formats import migration_advice, unsupported_tool
-from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.faults.spec.registry import FAULTS, traits_of
 from raftchaos.faults.spec.resolved import Condition, PodRule, ResolvedFault, ResolvedStep, StepStage
 from raftchaos.probes.spec.http_requests import FIELDS_WITH_SECRETS
 from raftchaos.probes.spec.resolved import ProbePhase
@@ -527,9 +527,9 @@ def _build_experiment(
     follows_service = names_service and CoordinationMode(spec.coordination_mode) is not CoordinationMode.PEER_TO_PEER
     retarget = follows_service if spec.retarget is None else spec.retarget == "replacements"
     steps = [replace(step, retarget=retarget) for step in steps]
-    # The assertions about a proxy count its requests, and `rate_limit` rejects those above a rate.
+    # The assertions about a proxy count its requests, and a fault may reject those above a rate.
     request_rate_matters = any(assertion.proxy for assertion in spec.assertions) or any(
-        fault.type == "rate_limit" for step in steps for fault in step.faults
+        traits_of(fault.type).depends_on_request_rate for step in steps for fault in step.faults
     )
     expects_scattered_errors = any(map(may_hide_scattered_errors, steps))
     steady_state = [

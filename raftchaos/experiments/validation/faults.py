@@ -34,7 +34,7 @@ from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS
 from raftchaos.experiments.spec.targets import POD_TARGET_FIELDS
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedFault
-from raftchaos.proxy.catalog import PROXY_FAULTS
+from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
 
 ScenarioTable = Mapping[str, tuple[ResolvedFault, ...] | None]
 """The faults of each ChaosScenario, by name. An invalid scenario maps to None; its problems are already reported."""
@@ -182,8 +182,8 @@ def _adapt_to_pods(context: ValidationContext, path: Path, type_: str, parameter
             f"{type_}, which cannot target pods",
             FieldConflict(format_choices(supported_types)),
         )
-    # Pods present their own certificates on incoming connections, so this fault needs the pods' outgoing calls.
-    if type_ == "tls_handshake" and not (parameters.get("externalHost") or parameters.get("dependency")):
+    needs_outgoing_calls = type_ in PROXY_FAULTS and not proxy_fault_type(type_).supports_pod_ports
+    if needs_outgoing_calls and not (parameters.get("externalHost") or parameters.get("dependency")):
         context.problems.add(
             context.origin,
             path,

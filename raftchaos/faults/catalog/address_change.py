@@ -7,10 +7,10 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos.common.schema.base import Constraint
-from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.schema.values import DependencyName, ServiceName
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.faults.spec.network_parameters import MAX_DNS_NAME_LENGTH, NamespaceParameters, is_dns_name
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.network_parameters import MAX_DNS_NAME_LENGTH, NamespaceParameters, is_dns_name
 
 
 class AddressChangeParameters(NamespaceParameters, kw_only=True):
@@ -45,8 +45,9 @@ class AddressChangeParameters(NamespaceParameters, kw_only=True):
         return super().validate()
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="address_change",
+    implementation="raftchaos.faults.network.address_change",
     kind="continuous",
     parameters=AddressChangeParameters,
     summary="a dependency's name resolves to a new address, and the old one goes silent",
@@ -55,4 +56,6 @@ FAULT = FaultType(
     revert_seconds=1.0,
     activity_phrase="while its address was changed",
     example={"service": "shop", "dependency": "redis", "name": "redis.internal"},
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
 )

@@ -10,8 +10,9 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos.common.schema.base import Constraint
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.common.schema.plugin_command import Command
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
 
 _MAX_OFFSET_SECONDS: Final = 3.2e9  # About a hundred years.
 
@@ -35,8 +36,9 @@ class ClockOffsetParameters(FaultParameters):
     ] = 3600.0
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="clock_offset",
+    implementation="raftchaos.faults.stress.clock_offset",
     kind="continuous",
     parameters=ClockOffsetParameters,
     summary="an allowed command runs with its clock ahead or behind",
@@ -45,4 +47,5 @@ FAULT = FaultType(
     revert_seconds=1.4,
     activity_phrase="while its clock was wrong",
     example={"command": ["checkout"], "offsetSeconds": 3600},
+    affects_calls_unevenly=False,
 )

@@ -10,8 +10,9 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.common.schema.values import PositivePercent
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
 
 _MAX_WORKERS: Final = 256
 
@@ -34,12 +35,16 @@ class CpuLoadParameters(FaultParameters):
     ] = 100.0
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="cpu_load",
+    implementation="raftchaos.faults.stress.cpu_load",
     kind="continuous",
     parameters=CpuLoadParameters,
     summary="CPUs are kept busy, simulating a noisy neighbor",
     symptom="overloaded",
     revert_seconds=1.5,
     activity_phrase="during the CPU load",
+    affects_calls_unevenly=False,
+    consumed_resource="cpuTime",
+    competes_for_resource=True,
 )

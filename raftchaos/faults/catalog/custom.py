@@ -10,9 +10,10 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos.common import limits
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.common.schema.secrets import SECRET
 from raftchaos.common.schema.values import Name
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
 
 _MAX_ARGUMENTS: Final = 32
 _MAX_ARGUMENT_LENGTH: Final = 1024
@@ -36,8 +37,9 @@ class CustomParameters(FaultParameters):
     ] = {}
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="custom",
+    implementation="raftchaos.faults.plugins.custom",
     kind="continuous",
     parameters=CustomParameters,
     summary="your own executables inject and revert the fault",
@@ -45,4 +47,5 @@ FAULT = FaultType(
     revert_seconds=1.5,
     activity_phrase="while its plug-in was active",
     example={"plugin": "maintenance-page"},
+    affects_calls_unevenly=False,
 )

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.faults.spec.network_parameters import NetworkParameters
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.network_parameters import NetworkParameters
 
 
 class DeadConnectionsParameters(NetworkParameters):
@@ -27,8 +27,9 @@ class DeadConnectionsParameters(NetworkParameters):
         return super().validate()
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="dead_connections",
+    implementation="raftchaos.faults.network.dead_connections",
     kind="continuous",
     parameters=DeadConnectionsParameters,
     summary="open connections go silent while new ones work, as in a failover",
@@ -37,4 +38,7 @@ FAULT = FaultType(
     revert_seconds=1.0,
     activity_phrase="while its open connections were silent",
     example={"ports": 5432},
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
+    counts_open_connections=True,
 )

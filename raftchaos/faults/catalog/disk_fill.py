@@ -11,10 +11,11 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos.common import limits
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.common.schema.values import PositivePercent
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.faults.spec.process_selector import AbsolutePath, ConsumedBytes
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.process_selector import AbsolutePath, ConsumedBytes
 
 _MIN_FREE_BYTES: Final = 16 * 1024 * 1024
 _DEFAULT_FREE_BYTES: Final = 64 * 1024 * 1024
@@ -64,8 +65,9 @@ class DiskFillParameters(FaultParameters):
         return self.full or self.percent == _FULL_PERCENT
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="disk_fill",
+    implementation="raftchaos.faults.stress.disk_fill",
     kind="continuous",
     parameters=DiskFillParameters,
     summary="a file system is filled, partly or completely; selfHarm protects the root file system and the peer's own",
@@ -73,4 +75,6 @@ FAULT = FaultType(
     revert_seconds=1.5,
     activity_phrase="while filling the disk",
     example={"path": "/var/lib/checkout"},
+    affects_calls_unevenly=False,
+    consumed_resource="diskSpace",
 )

@@ -6,8 +6,9 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
-from raftchaos.faults.spec.process_selector import AbsolutePath
+from raftchaos.common.schema.fault_type import FaultParameters
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.process_selector import AbsolutePath
 
 _MAX_WORKERS: Final = 32
 
@@ -28,8 +29,9 @@ class DiskIoLoadParameters(FaultParameters):
     ] = 1
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="disk_io_load",
+    implementation="raftchaos.faults.stress.disk_io_load",
     kind="continuous",
     parameters=DiskIoLoadParameters,
     summary="a disk is kept busy with writes, syncs and reads",
@@ -37,4 +39,5 @@ FAULT = FaultType(
     revert_seconds=1.5,
     activity_phrase="during the disk load",
     example={"path": "/var/lib/checkout"},
+    affects_calls_unevenly=False,
 )

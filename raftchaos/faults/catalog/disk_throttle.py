@@ -7,9 +7,10 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos.common.schema.base import document_fields
-from raftchaos.common.schema.fault_type import FaultType, PulseParameter
+from raftchaos.common.schema.fault_type import PulseParameter
 from raftchaos.common.schema.violations import MissingField, Violation
-from raftchaos.faults.spec.process_selector import AbsolutePath, Bytes, RequiredProcessSelection
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.process_selector import AbsolutePath, Bytes, RequiredProcessSelection
 
 _MAX_OPERATIONS_PER_SECOND: Final = 10_000_000
 
@@ -48,8 +49,9 @@ class DiskThrottleParameters(RequiredProcessSelection):
         return {key: getattr(self, name) for name, key in IO_MAX_KEYS.items() if getattr(self, name) is not None}
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="disk_throttle",
+    implementation="raftchaos.faults.stress.disk_throttle",
     kind="continuous",
     parameters=DiskThrottleParameters,
     summary="the disk I/O of processes is slowed, using io.max of their control group",
@@ -58,4 +60,5 @@ FAULT = FaultType(
     revert_seconds=0.5,
     activity_phrase="while throttling disk I/O",
     example={"name": "checkout*", "path": "/var/lib/checkout", "writeBytesPerSecond": 1_048_576},
+    affects_calls_unevenly=False,
 )

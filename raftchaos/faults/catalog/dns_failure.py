@@ -8,9 +8,9 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from raftchaos.common.schema.base import ONE_OR_MORE, Constraint
-from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.schema.values import PositivePercent
-from raftchaos.faults.spec.network_parameters import MAX_DNS_NAME_LENGTH, Hosts, NamespaceParameters, is_dns_name
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.network_parameters import MAX_DNS_NAME_LENGTH, Hosts, NamespaceParameters, is_dns_name
 
 _MAX_NAMES: Final = 16
 _Name = Annotated[
@@ -49,8 +49,9 @@ class DnsFailureParameters(NamespaceParameters):
         return replace(self, servers=addresses)
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="dns_failure",
+    implementation="raftchaos.faults.network.dns_failure",
     kind="continuous",
     parameters=DnsFailureParameters,
     summary="DNS lookups time out or are refused",
@@ -59,4 +60,6 @@ FAULT = FaultType(
     revert_seconds=1.0,
     activity_phrase="while names could not be looked up",
     example={"mode": "timeout"},
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
 )

@@ -6,9 +6,10 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from raftchaos.common.schema.fault_type import FaultType, PulseParameter
+from raftchaos.common.schema.fault_type import PulseParameter
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.faults.spec.process_selector import ProcessSelection
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.process_selector import ProcessSelection
 
 _MAX_DESCRIPTORS: Final = 1_000_000
 
@@ -37,8 +38,9 @@ class FileDescriptorsParameters(ProcessSelection):
         return super().validate()
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="file_descriptors",
+    implementation="raftchaos.faults.stress.file_descriptors",
     kind="continuous",
     parameters=FileDescriptorsParameters,
     summary="processes cannot open more files or connections, or the host runs low on file descriptors",
@@ -46,4 +48,7 @@ FAULT = FaultType(
     revert_seconds=1.5,
     activity_phrase="while limiting file descriptors",
     example={"name": "checkout*"},
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
+    consumed_resource="files",
 )

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.common.schema.values import PositivePercent
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.faults.spec.process_selector import ConsumedBytes
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.process_selector import ConsumedBytes
 
 
 class MemoryPressureParameters(FaultParameters):
@@ -36,8 +37,9 @@ class MemoryPressureParameters(FaultParameters):
         return super().validate()
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="memory_pressure",
+    implementation="raftchaos.faults.stress.memory_pressure",
     kind="continuous",
     parameters=MemoryPressureParameters,
     summary="memory is used up, except for a reserve that keeps the host alive",
@@ -45,4 +47,6 @@ FAULT = FaultType(
     revert_seconds=1.5,
     activity_phrase="during the memory pressure",
     example={"percent": 50},
+    affects_calls_unevenly=False,
+    consumed_resource="memory",
 )

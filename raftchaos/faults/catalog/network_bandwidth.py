@@ -6,8 +6,8 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from raftchaos.common.schema.fault_type import FaultType
-from raftchaos.faults.spec.network_parameters import Direction, NetworkParameters
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.network_parameters import Direction, NetworkParameters
 
 _MAX_KILOBYTES_PER_SECOND: Final = 10_000_000.0  # 80 Gbit/s
 
@@ -26,8 +26,9 @@ class NetworkBandwidthParameters(NetworkParameters):
     ] = "both"
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="network_bandwidth",
+    implementation="raftchaos.faults.network.network_bandwidth",
     kind="continuous",
     parameters=NetworkBandwidthParameters,
     summary="traffic to and from hosts is rate-limited",
@@ -36,4 +37,6 @@ FAULT = FaultType(
     revert_seconds=1.4,
     activity_phrase="while its link was slow",
     example={"ports": 5432, "kilobytesPerSecond": 64},
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
 )

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.schema.values import Milliseconds, Percent
 from raftchaos.common.schema.violations import FieldConflict, MissingField, Violation
-from raftchaos.faults.spec.network_parameters import NetworkParameters
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.network_parameters import NetworkParameters
 
 
 class NetworkDelayParameters(NetworkParameters):
@@ -42,8 +42,9 @@ class NetworkDelayParameters(NetworkParameters):
         return super().validate()
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="network_delay",
+    implementation="raftchaos.faults.network.network_delay",
     kind="continuous",
     parameters=NetworkDelayParameters,
     summary="packets to hosts are delayed, duplicated, reordered or corrupted",
@@ -52,4 +53,6 @@ FAULT = FaultType(
     revert_seconds=1.4,
     activity_phrase="while its packets were delayed",
     example={"ports": 5432, "delayMs": 100},
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
 )

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.fault_type import FaultParameters
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
 
 
 class NodeCordonParameters(FaultParameters):
@@ -11,8 +12,9 @@ class NodeCordonParameters(FaultParameters):
     supports_pods = True
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="node_cordon",
+    implementation="raftchaos.faults.kubernetes.node_cordon",
     kind="continuous",
     parameters=NodeCordonParameters,
     summary="a Kubernetes node gets no new pods",
@@ -20,4 +22,6 @@ FAULT = FaultType(
     needs=("kubernetes",),
     revert_seconds=1.5,
     activity_phrase="while cordoning it",
+    affects_calls_unevenly=False,
+    acts_on_node_of_pods=True,
 )

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.fault_type import FaultParameters
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
 
 
 class NodeDrainParameters(FaultParameters):
@@ -14,8 +15,9 @@ class NodeDrainParameters(FaultParameters):
     supports_pods = True
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="node_drain",
+    implementation="raftchaos.faults.kubernetes.node_drain",
     kind="continuous",
     parameters=NodeDrainParameters,
     summary="a Kubernetes node gets no new pods, and its pods are evicted",
@@ -23,4 +25,6 @@ FAULT = FaultType(
     needs=("kubernetes",),
     revert_seconds=1.5,
     activity_phrase="while draining it",
+    affects_calls_unevenly=False,
+    acts_on_node_of_pods=True,
 )

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.schema.values import PositivePercent
-from raftchaos.faults.spec.network_parameters import Direction, NetworkParameters
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.network_parameters import Direction, NetworkParameters
 
 
 class PacketLossParameters(NetworkParameters):
@@ -20,8 +20,9 @@ class PacketLossParameters(NetworkParameters):
     ] = "both"
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="packet_loss",
+    implementation="raftchaos.faults.network.packet_loss",
     kind="continuous",
     parameters=PacketLossParameters,
     summary="a share of the packets to and from hosts is dropped",
@@ -30,4 +31,6 @@ FAULT = FaultType(
     revert_seconds=1.0,
     activity_phrase="while it lost packets",
     example={"hosts": "10.1.0.0/16", "percent": 10},
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
 )

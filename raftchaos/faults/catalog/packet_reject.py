@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.faults.spec.network_parameters import Direction, NetworkParameters
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.network_parameters import Direction, NetworkParameters
 
 
 class PacketRejectParameters(NetworkParameters):
@@ -43,8 +43,9 @@ class PacketRejectParameters(NetworkParameters):
         return super().validate()
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="packet_reject",
+    implementation="raftchaos.faults.network.packet_reject",
     kind="continuous",
     parameters=PacketRejectParameters,
     summary="packets to and from hosts are refused with a TCP reset or an ICMP message",
@@ -53,4 +54,6 @@ FAULT = FaultType(
     revert_seconds=1.0,
     activity_phrase="while it refused packets",
     example={"ports": 5432},
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
 )

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from raftchaos.common.schema.fault_type import FaultType
-from raftchaos.faults.spec.network_parameters import Direction, NetworkParameters
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.network_parameters import Direction, NetworkParameters
 
 
 class PartitionParameters(NetworkParameters):
@@ -19,8 +19,9 @@ class PartitionParameters(NetworkParameters):
     ] = "both"
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="partition",
+    implementation="raftchaos.faults.network.partition",
     kind="continuous",
     parameters=PartitionParameters,
     summary="packets to and from hosts are dropped, in one or both directions",
@@ -29,4 +30,6 @@ FAULT = FaultType(
     revert_seconds=1.0,
     activity_phrase="while it was cut off",
     example={"hosts": "10.1.0.0/16"},
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
 )

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.fault_type import FaultParameters
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
 
 
 class PodFailureParameters(FaultParameters):
@@ -12,8 +13,9 @@ class PodFailureParameters(FaultParameters):
     requires_pods = True
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="pod_failure",
+    implementation="raftchaos.faults.kubernetes.pod_failure",
     kind="continuous",
     parameters=PodFailureParameters,
     summary="pods stop running without being deleted",
@@ -21,4 +23,6 @@ FAULT = FaultType(
     needs=("kubernetes",),
     revert_seconds=1.5,
     activity_phrase="while stopping its containers",
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
 )

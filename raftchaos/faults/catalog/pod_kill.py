@@ -6,9 +6,10 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from raftchaos.common.schema.fault_type import FaultType, OneShotParameters
+from raftchaos.common.schema.fault_type import OneShotParameters
 from raftchaos.common.schema.values import ServiceName
 from raftchaos.common.schema.violations import FieldConflict, Violation
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
 
 
 class PodKillParameters(OneShotParameters):
@@ -34,8 +35,9 @@ class PodKillParameters(OneShotParameters):
         return super().validate()
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="pod_kill",
+    implementation="raftchaos.faults.kubernetes.pod_kill",
     kind="oneShot",
     parameters=PodKillParameters,
     summary="pods are deleted, once or repeatedly",
@@ -43,4 +45,7 @@ FAULT = FaultType(
     needs=("kubernetes",),
     revert_seconds=1.5,
     activity_phrase="when deleting it",
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
+    restarts_dependency=True,
 )

@@ -8,9 +8,10 @@ from msgspec import Meta
 
 from raftchaos.common import limits
 from raftchaos.common.schema.base import Shorthand, Validator
-from raftchaos.common.schema.fault_type import EveryParameter, FaultType
+from raftchaos.common.schema.fault_type import EveryParameter
 from raftchaos.common.schema.violations import InvalidValue, Violation
-from raftchaos.faults.spec.process_selector import RequiredProcessSelection
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.process_selector import RequiredProcessSelection
 
 SIGNALS: Final = (
     "SIGHUP",
@@ -73,8 +74,9 @@ class ProcessKillParameters(RequiredProcessSelection):
     every: EveryParameter = None
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="process_kill",
+    implementation="raftchaos.faults.process.process_kill",
     kind="oneShot",
     parameters=ProcessKillParameters,
     summary="processes are sent a signal, once or repeatedly",
@@ -82,4 +84,6 @@ FAULT = FaultType(
     revert_seconds=0.5,
     activity_phrase="when sending the signal",
     example={"name": "checkout*"},
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
 )

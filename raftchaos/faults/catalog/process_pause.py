@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from raftchaos.common.schema.fault_type import FaultType, PulseParameter
-from raftchaos.faults.spec.process_selector import RequiredProcessSelection
+from raftchaos.common.schema.fault_type import PulseParameter
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.process_selector import RequiredProcessSelection
 
 
 class ProcessPauseParameters(RequiredProcessSelection):
@@ -12,8 +13,9 @@ class ProcessPauseParameters(RequiredProcessSelection):
     pulse: PulseParameter = None
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="process_pause",
+    implementation="raftchaos.faults.process.process_pause",
     kind="continuous",
     parameters=ProcessPauseParameters,
     summary="processes are frozen with their connections open, and resume afterward",
@@ -21,4 +23,6 @@ FAULT = FaultType(
     revert_seconds=0.5,
     activity_phrase="while pausing it",
     example={"name": "checkout*"},
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
 )

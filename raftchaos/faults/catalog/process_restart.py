@@ -11,12 +11,13 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos.common.schema.base import Constraint
-from raftchaos.common.schema.fault_type import EveryParameter, FaultType
+from raftchaos.common.schema.fault_type import EveryParameter
 from raftchaos.common.schema.plugin_command import Command
 from raftchaos.common.schema.values import DependencyName
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.faults.spec.common_parameters import is_address
-from raftchaos.faults.spec.process_selector import SELECTION_RULE, ProcessSelection
+from raftchaos.faults.parameters.common_parameters import is_address
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.parameters.process_selector import SELECTION_RULE, ProcessSelection
 
 _UNIT_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.\\@-]*\.(?:service|socket|target|scope)")
 
@@ -69,8 +70,9 @@ class ProcessRestartParameters(ProcessSelection):
         return super().validate()
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="process_restart",
+    implementation="raftchaos.faults.process.process_restart",
     kind="oneShot",
     parameters=ProcessRestartParameters,
     summary="a service is restarted, by systemd, Docker or an allowed command",
@@ -78,4 +80,6 @@ FAULT = FaultType(
     revert_seconds=1.5,
     activity_phrase="when restarting it",
     example={"unit": "checkout.service"},
+    affects_calls_unevenly=False,
+    restarts_dependency=True,
 )

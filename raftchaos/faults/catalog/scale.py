@@ -7,7 +7,8 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos.common import limits
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.fault_type import FaultParameters
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
 
 
 class ScaleParameters(FaultParameters):
@@ -22,8 +23,9 @@ class ScaleParameters(FaultParameters):
     ] = 0
 
 
-FAULT = FaultType(
+FAULT = HostFaultType(
     type="scale",
+    implementation="raftchaos.faults.kubernetes.scale",
     kind="continuous",
     parameters=ScaleParameters,
     summary="a Deployment or StatefulSet is scaled down or up",
@@ -31,4 +33,6 @@ FAULT = FaultType(
     needs=("kubernetes",),
     revert_seconds=1.5,
     activity_phrase="while scaling it",
+    affects_calls_unevenly=False,
+    stays_in_pods=True,
 )

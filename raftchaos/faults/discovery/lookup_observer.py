@@ -17,7 +17,7 @@ from typing import Final, Self
 
 from raftchaos.faults.discovery.http_observer import attach_source_port_filter
 from raftchaos.faults.network import dns_messages, netns
-from raftchaos.faults.spec.network_parameters import is_dns_name
+from raftchaos.faults.parameters.network_parameters import is_dns_name
 
 _MAX_NAMESPACES: Final = 128
 """Each takes two file descriptors. Kubernetes runs at most 110 pods on a node by default."""

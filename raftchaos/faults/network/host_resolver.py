@@ -13,7 +13,7 @@ from typing import Any, Final
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, RaftchaosError
 from raftchaos.faults.network.ruleset import Network
-from raftchaos.faults.spec.network_parameters import parse_network
+from raftchaos.faults.parameters.network_parameters import parse_network
 
 HOST_LOOKUP_TIMEOUT: Final = 1.0
 """The time to resolve one host name. INJECT_TIMEOUT bounds the whole injection."""

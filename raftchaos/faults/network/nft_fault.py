@@ -41,13 +41,13 @@ from raftchaos.faults.network import (
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.nftables import NamespacedScript, install_rules, refill_sets
 from raftchaos.faults.network.ruleset import Network, PacketAction, PacketMatch
+from raftchaos.faults.parameters.network_parameters import NamespaceParameters, NetworkParameters, port_range
 from raftchaos.faults.runtime import capabilities, counters
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.selection import rules as selection_rules
 from raftchaos.faults.selection.follower import Follower
 from raftchaos.faults.selection.model import Selection, Traffic
 from raftchaos.faults.selection.wording import describe_traffic
-from raftchaos.faults.spec.network_parameters import NamespaceParameters, NetworkParameters, port_range
 from raftchaos.faults.spec.safeguards import SELF_HARM
 
 

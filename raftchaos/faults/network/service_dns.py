@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from raftchaos.common.errors import Refused
 from raftchaos.faults.network import dns_messages
 from raftchaos.faults.network.dns_messages import DNS_PORT, AddressRecord
-from raftchaos.faults.spec.network_parameters import is_dns_name
+from raftchaos.faults.parameters.network_parameters import is_dns_name
 
 _MAX_FILE_BYTES: Final = 1024 * 1024
 _MAX_MESSAGE_BYTES: Final = 4096

@@ -18,12 +18,12 @@ from raftchaos.common.errors import NotFound, Refused, UsageError
 from raftchaos.faults.network import netns
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.ruleset import Network
+from raftchaos.faults.parameters.network_parameters import Namespace, NamespaceParameters
 from raftchaos.faults.process import containers, pods
 from raftchaos.faults.process.procfs import iter_processes, oldest_pid
 from raftchaos.faults.process.selector import make_target_name
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.selection.model import Selection, Traffic
-from raftchaos.faults.spec.network_parameters import Namespace, NamespaceParameters
 from raftchaos.faults.spec.resolved import Pod
 
 _EPHEMERAL_RANGE_FILE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")

@@ -23,8 +23,8 @@ from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, Net
 from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault, TargetLocation, build_packet_match
 from raftchaos.faults.network.ruleset import Network, PacketMatch
 from raftchaos.faults.network.tc import ForeignQdiscError
+from raftchaos.faults.parameters.network_parameters import NetworkParameters
 from raftchaos.faults.selection.model import Traffic
-from raftchaos.faults.spec.network_parameters import NetworkParameters
 
 
 class TcFault[P: NetworkParameters](NftFault[P]):

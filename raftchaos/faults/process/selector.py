@@ -21,9 +21,9 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.schema.safe_regex import matches_shell_pattern
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.files import read_regular_file
+from raftchaos.faults.parameters.process_selector import ProcessSelection
 from raftchaos.faults.process import containers, pods, procfs
 from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, iter_processes, oldest_pid, read_process
-from raftchaos.faults.spec.process_selector import ProcessSelection
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import process_tree
 

@@ -44,10 +44,6 @@ from raftchaos.proxy.spec.fault_parameters import ConnectionOrRequestParameters,
 from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, encode_for_proxy
 
-_DATABASE_FAULTS: Final = frozenset(
-    {"amqp_error", "kafka_error", "mongodb_error", "mysql_error", "postgresql_error", "redis_error"}
-)
-
 _REDIRECT_NEEDS: Final = ("netAdmin", "sysAdmin", "switchUser", "nftables")
 """The rules are compiled in an empty network namespace, and the proxy calls servers as their clients' users."""
 _REDIRECT_PURPOSE: Final = "redirect the calls of a running program"
@@ -192,7 +188,7 @@ class ProxyFault(CatalogFault[ProxyParameters]):
         return replace(
             access,
             is_known_http=access.is_known_http or bool(parameters.speaks_http),
-            may_be_http=self.type not in _DATABASE_FAULTS,
+            may_be_http=proxy_fault_type(self.type).may_be_http,
         )
 
     def _disables_tls(self, plan: RedirectPlan) -> bool:

@@ -24,6 +24,7 @@ from raftchaos.faults.selection.model import Client, Selection, Traffic
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import Consent, TrafficAccess
+from raftchaos.proxy.catalog import ALL_PROXY_FAULTS, proxy_fault_type
 from raftchaos.proxy.spec.proxy_spec import to_proxy_name
 from raftchaos.proxy.tls import pod_certificates
 
@@ -32,8 +33,6 @@ KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
 _CERTIFICATE_VOLUME: Final = "volumes/kubernetes.io~empty-dir/raftchaos"
 _ALL_PROGRAMS: Final = "all-programs"
 _HTTPS_PORT: Final = 443
-_POSTGRESQL_FAULT: Final = "postgresql_error"
-_SQL_FAULTS: Final = frozenset({_POSTGRESQL_FAULT, "mysql_error"})
 _MAX_TRIED_USERS: Final = 3
 """Each user costs trial connections, for which the injection has little time."""
 
@@ -102,9 +101,15 @@ class RedirectPlan:
         return to_proxy_name(f"{client}:{self.destination_label}")
 
     @property
+    def sql_protocols(self) -> set[str]:
+        """The protocols of the SQL databases whose statements the plan's faults must read."""
+        entries = (proxy_fault_type(name) for name in self.fault_types if name in ALL_PROXY_FAULTS)
+        return {entry.sql_protocol for entry in entries if entry.sql_protocol}
+
+    @property
     def disables_tls(self) -> bool:
         """Whether the proxy tells the clients of an SQL database that TLS is unavailable."""
-        return Consent.DISABLE_TLS in self.consents and bool(self.fault_types & _SQL_FAULTS)
+        return Consent.DISABLE_TLS in self.consents and bool(self.sql_protocols)
 
     def overlaps(self, other: RedirectPlan) -> bool:
         """Return whether both may select the same connection by its address, which only one proxy can receive."""
@@ -205,10 +210,10 @@ def needs_plain_sql(plan: RedirectPlan, own_pids: Collection[int]) -> bool:
 
     The first server that answers decides. If none does, the proxy counts TLS as a miss later.
     """
-    if plan.disables_tls or not plan.fault_types & _SQL_FAULTS:
+    if plan.disables_tls or not plan.sql_protocols:
         return plan.disables_tls
     user, *_ = plan.client_users(own_pids)
-    is_postgresql = _POSTGRESQL_FAULT in plan.fault_types
+    is_postgresql = "postgresql" in plan.sql_protocols
     for destination in sorted(plan.destinations, key=str):
         offers_tls = trial_connections.offers_tls(plan.namespace, user, destination, is_postgresql=is_postgresql)
         if offers_tls is not None:

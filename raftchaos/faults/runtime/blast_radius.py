@@ -20,11 +20,11 @@ from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.faults.base import NodeContext
 from raftchaos.faults.network import host_resolver, netns, target_resolver
 from raftchaos.faults.network.ruleset import Network
+from raftchaos.faults.parameters.network_parameters import port_range
+from raftchaos.faults.parameters.process_selector import ProcessSelection
 from raftchaos.faults.process import pods, procfs, selector, systemd
 from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.process.procfs import iter_processes, with_descendants
-from raftchaos.faults.spec.network_parameters import port_range
-from raftchaos.faults.spec.process_selector import ProcessSelection
 
 RadiusFinder = Callable[[str, Parameters, NodeContext], "TargetBlastRadius"]
 """Computes the blast radius of one kind of target from its name, the fault's parameters and the node."""

@@ -21,6 +21,7 @@ from raftchaos.faults.discovery.naming import parse_cgroups
 from raftchaos.faults.network import host_resolver, netns, target_resolver
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.parameters.network_parameters import Namespace
 from raftchaos.faults.process.containers import read_cgroup_file
 from raftchaos.faults.process.procfs import oldest_pid, with_descendants
 from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, ServiceKind
@@ -29,7 +30,6 @@ from raftchaos.faults.selection.clients import exclusive_owner
 from raftchaos.faults.selection.follower import ChangeHandler, Follower, FoundDestinations, is_running
 from raftchaos.faults.selection.lookup import DependencyQuery, OtherNodes, find_instances, unknown_name
 from raftchaos.faults.selection.model import Cgroup, Client, Selection, SocketOwner, Traffic
-from raftchaos.faults.spec.network_parameters import Namespace
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress.cgroups import unified_mount_point
 

@@ -2,7 +2,6 @@
 
 - `registry` collects the types of `raftchaos.faults.catalog` and `raftchaos.proxy.catalog` by name.
 - `catalog_text` describes them for users.
-- `common_parameters`, `network_parameters` and `process_selector` have the parameters that several types share.
 - `resolved` defines a step and its faults as a node receives them.
 - `redirect_steps` derives the redirects that steps need.
 - `traffic_access` has the safeguards for faults on traffic: the policy for addresses, and the consents.

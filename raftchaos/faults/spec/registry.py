@@ -13,9 +13,9 @@ from collections import UserDict
 from importlib import import_module
 from typing import Final
 
-from raftchaos.common.schema.fault_type import FaultType
+from raftchaos.common.schema.fault_type import FaultParameters, FaultType
 from raftchaos.faults import catalog
-from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
+from raftchaos.proxy.catalog import INTERNAL_FAULTS, PROXY_FAULTS, proxy_fault_type
 
 
 class _LazyCatalog(UserDict[str, FaultType]):
@@ -37,3 +37,19 @@ class _LazyCatalog(UserDict[str, FaultType]):
 _FAULT_NAMES: Final = sorted([*PROXY_FAULTS, *catalog.HOST_FAULTS])
 FAULTS: Final = _LazyCatalog(dict.fromkeys(_FAULT_NAMES))  # type: ignore[arg-type]
 """The catalog entry of every fault type, keyed by the type's name, in alphabetical order."""
+
+_UNKNOWN: Final = FaultType(
+    type="unknown",
+    kind="continuous",
+    parameters=FaultParameters,
+    summary="a fault of a plug-in that is not installed here",
+    revert_seconds=0.0,
+)
+
+
+def traits_of(name: str) -> FaultType:
+    """Return the catalog entry that has the traits of any fault type that a task may contain.
+
+    That includes the internal types. A plug-in that this process lacks has the default of every trait.
+    """
+    return proxy_fault_type(name) if name in INTERNAL_FAULTS else FAULTS.get(name, _UNKNOWN)

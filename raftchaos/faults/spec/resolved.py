@@ -16,7 +16,9 @@ from msgspec.structs import replace
 from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.records.record import Count, Finite, Record, is_plain
-from raftchaos.faults.spec.common_parameters import CommonParameters, is_address
+from raftchaos.faults.parameters.common_parameters import CommonParameters, is_address
+from raftchaos.faults.parameters.host_fault_type import HostFaultType
+from raftchaos.faults.spec.registry import traits_of
 from raftchaos.faults.spec.verdict_traffic import VerdictTraffic
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
 
@@ -24,10 +26,6 @@ MAX_SEED: Final = 2**53 - 1  # The largest integer that every JSON parser repres
 _Duration = Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)]
 DelaySeconds = Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
 _Retries = Annotated[int, Meta(ge=0, le=limits.MAX_STEP_RETRIES)]
-_RESTART_FAULTS: Final = ("pod_kill", "process_restart")
-"""The faults that act on their `dependency` itself, and not on the calls to it."""
-_UNEVEN_FAULTS: Final = ("connection_limit", "corrupt", "half_open", "rate_limit")
-"""The faults that by their nature spare some calls or connections."""
 _UNEVEN_PARAMETERS: Final = ("sample", "jitterMs", "quantiles", "corruptRate", "corruptPercent", "reorderPercent")
 """The parameters that make the effect of a fault differ from call to call."""
 
@@ -116,7 +114,10 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     @property
     def restarted_dependency(self) -> str | None:
         """The name or address of the dependency that the fault restarts, if it does."""
-        return self.common.dependency if self.type in _RESTART_FAULTS else None
+        if self.common.dependency is None:
+            return None
+        traits = traits_of(self.type)
+        return self.common.dependency if isinstance(traits, HostFaultType) and traits.restarts_dependency else None
 
     @property
     def target_service(self) -> str | None:
@@ -253,7 +254,7 @@ class ResolvedStep(Record, frozen=True):
     def affects_calls_unevenly(self) -> bool:
         """Whether the step's faults can treat two equal calls differently, so that one says little about the next."""
         return self.affects_calls_at_random or any(
-            fault.type in _UNEVEN_FAULTS
+            traits_of(fault.type).affects_calls_unevenly
             or any(fault.parameters.get(name) for name in _UNEVEN_PARAMETERS)
             or fault.parameters.get("percent") not in (None, 100)
             for fault in self.faults

@@ -41,4 +41,7 @@ FAULT = ProxyFaultType(
     symptom="wrong",
     activity_phrase="while it interrupted its clients",
     example={"error": "nack"},
+    affects_calls_unevenly=False,
+    call_delay=None,
+    may_be_http=False,
 )

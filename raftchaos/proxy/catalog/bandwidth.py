@@ -37,4 +37,6 @@ FAULT = ProxyFaultType(
     symptom="slow",
     activity_phrase="while its bandwidth was limited",
     example={"kilobytesPerSecond": 50.0},
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

@@ -37,4 +37,6 @@ FAULT = ProxyFaultType(
     summary="data through a proxy stops arriving; the connection stays open",
     symptom="slow",
     activity_phrase="while it did not answer",
+    affects_calls_unevenly=False,
+    call_delay="unbounded",
 )

@@ -29,4 +29,6 @@ FAULT = ProxyFaultType(
     symptom="down",
     activity_phrase="while its connections were limited",
     example={"maxConnections": 10},
+    affects_calls_unevenly=True,
+    call_delay=None,
 )

@@ -34,4 +34,7 @@ FAULT = ProxyFaultType(
     summary="new connections to a proxy are refused; the first is accepted and reset, then the port is closed",
     symptom="down",
     activity_phrase="while it refused connections",
+    affects_calls_unevenly=False,
+    call_delay=None,
+    refuses_connections=True,
 )

@@ -41,4 +41,6 @@ FAULT = ProxyFaultType(
     symptom="wrong",
     activity_phrase="while its data was damaged",
     example={"rate": 0.01},
+    affects_calls_unevenly=True,
+    call_delay=None,
 )

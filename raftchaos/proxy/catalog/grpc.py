@@ -120,4 +120,6 @@ FAULT = ProxyFaultType(
     symptom="wrong",
     activity_phrase="while its calls were disrupted",
     example={"action": "status", "probability": 0.1},
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

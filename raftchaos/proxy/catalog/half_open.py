@@ -27,4 +27,6 @@ FAULT = ProxyFaultType(
     summary="open connections through a proxy go silent for good; new ones work",
     symptom="slow",
     activity_phrase="while its open connections were silent",
+    affects_calls_unevenly=True,
+    call_delay=None,
 )

@@ -68,4 +68,6 @@ FAULT = ProxyFaultType(
     symptom="down",
     activity_phrase="while its responses broke off",
     example={"afterBytes": 100},
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

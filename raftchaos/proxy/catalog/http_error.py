@@ -121,4 +121,6 @@ FAULT = ProxyFaultType(
     symptom="wrong",
     activity_phrase="while it answered with errors",
     example={"statusCode": 503, "probability": 0.2},
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

@@ -88,4 +88,6 @@ FAULT = ProxyFaultType(
     symptom="wrong",
     activity_phrase="while its messages were changed",
     example={"removeHeaders": ["Cache-Control"]},
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

@@ -120,4 +120,7 @@ FAULT = ProxyFaultType(
     symptom="wrong",
     activity_phrase="while its requests were refused",
     example={"error": "not_leader_or_follower"},
+    affects_calls_unevenly=False,
+    call_delay=None,
+    may_be_http=False,
 )

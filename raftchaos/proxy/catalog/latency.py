@@ -106,4 +106,6 @@ FAULT = ProxyFaultType(
     symptom="slow",
     activity_phrase="while it was slowed",
     example={"latencyMs": 300.0},
+    affects_calls_unevenly=False,
+    call_delay="latencyMs",
 )

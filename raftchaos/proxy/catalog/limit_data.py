@@ -29,4 +29,6 @@ FAULT = ProxyFaultType(
     symptom="down",
     activity_phrase="while its connections were cut off at a size limit",
     example={"limitBytes": 1000},
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

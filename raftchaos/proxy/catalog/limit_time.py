@@ -26,4 +26,6 @@ FAULT = ProxyFaultType(
     symptom="down",
     activity_phrase="while its connections were cut off at a time limit",
     example={"limitMs": 1000.0},
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

@@ -32,4 +32,6 @@ FAULT = ProxyFaultType(
     summary="calls through a proxy are carried out, but their replies are lost",
     symptom="down",
     activity_phrase="while its replies were lost",
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

@@ -47,4 +47,7 @@ FAULT = ProxyFaultType(
     symptom="wrong",
     activity_phrase="while its commands got errors",
     example={"error": "not_primary"},
+    affects_calls_unevenly=False,
+    call_delay=None,
+    may_be_http=False,
 )

@@ -59,4 +59,8 @@ FAULT = ProxyFaultType(
     symptom="wrong",
     activity_phrase="while its statements were refused",
     example={"error": "read_only"},
+    affects_calls_unevenly=False,
+    call_delay=None,
+    may_be_http=False,
+    sql_protocol="mysql",
 )

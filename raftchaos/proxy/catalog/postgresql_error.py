@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, Literal
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, Literal
 
 from raftchaos.common.schema.base import Shorthand
 from raftchaos.proxy.spec.fault_parameters import ProxyFaultType
@@ -66,6 +67,11 @@ class PostgreSqlErrorParameters(StatementFaultParameters):
         "statements, only writes fail.",
     ] = "read_only_sql_transaction"
 
+    @classmethod
+    def ends_connections(cls, parameters: Mapping[str, Any]) -> bool:
+        """Return whether the error is that of a server that shuts down, which ends the sessions."""
+        return parameters.get("error") == "admin_shutdown"
+
 
 FAULT = ProxyFaultType(
     type="postgresql_error",
@@ -75,4 +81,8 @@ FAULT = ProxyFaultType(
     symptom="wrong",
     activity_phrase="while its statements were refused",
     example={"error": "read_only_sql_transaction"},
+    affects_calls_unevenly=False,
+    call_delay=None,
+    may_be_http=False,
+    sql_protocol="postgresql",
 )

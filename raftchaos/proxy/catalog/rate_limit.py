@@ -41,4 +41,7 @@ FAULT = ProxyFaultType(
     symptom="overloaded",
     activity_phrase="while its requests were limited",
     example={"requestsPerSecond": 10.0},
+    affects_calls_unevenly=True,
+    call_delay=None,
+    depends_on_request_rate=True,
 )

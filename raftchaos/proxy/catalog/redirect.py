@@ -24,4 +24,7 @@ FAULT = ProxyFaultType(
     protocol="tcp",
     summary="the calls of a running program pass through a proxy",
     activity_phrase="during the redirect",
+    affects_calls_unevenly=False,
+    call_delay=None,
+    stays_in_pods=False,
 )

@@ -72,4 +72,7 @@ FAULT = ProxyFaultType(
     symptom="wrong",
     activity_phrase="while its commands were refused",
     example={"error": "readonly"},
+    affects_calls_unevenly=False,
+    call_delay=None,
+    may_be_http=False,
 )

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from collections.abc import Mapping
+from typing import Annotated, Any, Literal
 
 from raftchaos.common.schema.values import Direction, Milliseconds
 from raftchaos.proxy.spec.fault_parameters import ConnectionFaultParameters, ProxyFaultType
@@ -27,6 +28,11 @@ class ResetPeerParameters(ConnectionFaultParameters):
         "service), or upstream (from the client). Ignored unless `since` is firstByte.",
     ] = "both"
 
+    @classmethod
+    def ends_connections(cls, parameters: Mapping[str, Any]) -> bool:
+        """Return True, since a reset ends its connection."""
+        return True
+
 
 FAULT = ProxyFaultType(
     type="reset_peer",
@@ -36,4 +42,6 @@ FAULT = ProxyFaultType(
     symptom="down",
     activity_phrase="while its connections were reset",
     example={"probability": 0.2},
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

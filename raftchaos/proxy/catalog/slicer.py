@@ -40,4 +40,6 @@ FAULT = ProxyFaultType(
     symptom="slow",
     activity_phrase="while its data was cut into pieces",
     example={"averageBytes": 16},
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

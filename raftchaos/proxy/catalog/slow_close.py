@@ -29,4 +29,6 @@ FAULT = ProxyFaultType(
     symptom="slow",
     activity_phrase="while its connections closed slowly",
     example={"delayMs": 1000.0},
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

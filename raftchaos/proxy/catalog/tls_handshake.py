@@ -49,4 +49,7 @@ FAULT = ProxyFaultType(
     symptom="down",
     activity_phrase="while its handshakes failed",
     example={"problem": "slow"},
+    affects_calls_unevenly=False,
+    call_delay=None,
+    supports_pod_ports=False,  # Pods present their own certificates on incoming connections.
 )

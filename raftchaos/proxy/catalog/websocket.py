@@ -73,4 +73,6 @@ FAULT = ProxyFaultType(
     symptom="wrong",
     activity_phrase="while its messages were disrupted",
     example={"action": "drop", "probability": 0.1},
+    affects_calls_unevenly=False,
+    call_delay=None,
 )

@@ -331,3 +331,12 @@ class ProxyFaultType(FaultType, frozen=True, kw_only=True):
     """The capabilities that a node must have to inject the fault."""
     revert_seconds: float = 0.5
     """The maximum time needed to revert the fault."""
+    stays_in_pods: bool = True
+    affects_calls_unevenly: bool
+    call_delay: Literal["latencyMs", "unbounded"] | None
+    supports_pod_ports: bool = True
+    """Whether the fault can act on the connections that a pod accepts, and not only on those that it opens."""
+    may_be_http: bool = True
+    """False if the fault is for another protocol, so that the traffic that it selects is certainly not HTTP."""
+    sql_protocol: Literal["mysql", "postgresql"] | None = None
+    """The protocol of the SQL database whose statements the fault must read, which TLS would prevent."""

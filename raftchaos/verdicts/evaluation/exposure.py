@@ -32,6 +32,7 @@ from raftchaos.experiments.reasons.steady_state import (
     ProxyFaultExposure,
     TargetLost,
 )
+from raftchaos.faults.spec.registry import traits_of
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.catalog import service
 from raftchaos.proxy.catalog import PROXY_FAULTS
@@ -43,9 +44,6 @@ from raftchaos.verdicts.evaluation.active_intervals import active_ms, common_pul
 _ERROR_FACTOR: Final = 1.5
 _ERROR_MARGIN: Final = 2
 _OUTAGE_MARGIN_MS: Final = 3_000
-
-_FAULTS_ON_NODES_OF_PODS: Final = frozenset({"node_cordon", "node_drain"})
-"""The faults that act on a whole node even if their step selects pods."""
 
 
 def exposures(task: Task, runs: Iterable[Run], now_ms: int) -> tuple[Exposure, ...]:
@@ -154,7 +152,7 @@ def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> Erro
 
 def affected_pods(step: ResolvedStep, nodes: Sequence[str]) -> NameSample | None:
     """Return the pods on which a step's faults acted on these nodes, or None if they acted on the nodes themselves."""
-    if any(fault.type in _FAULTS_ON_NODES_OF_PODS for fault in step.faults):
+    if any(traits_of(fault.type).acts_on_node_of_pods for fault in step.faults):
         return None
     names = sorted(str(pod) for pod in step.pods if pod.node in nodes)
     return NameSample.from_names(names) if names else None

@@ -8,20 +8,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from raftchaos.experiments.reasons.execution import AmountNotReached, Resource, TargetPartlyMissed
+from raftchaos.experiments.reasons.execution import AmountNotReached, TargetPartlyMissed
+from raftchaos.faults.spec.registry import traits_of
 from raftchaos.proxy.results.coverage import Coverage
 
 _REQUIRED_SHARE: Final = 0.9
 """A fault that reaches this share of the requested amount counts as having reached its full strength."""
 _REQUIRED_SHARE_IF_CONTENDED: Final = 0.5
 """The required share for a fault that competes with the service for a resource and cannot get all of the resource."""
-_REQUIREMENTS_BY_FAULT: Final[dict[str, tuple[Resource, float]]] = {
-    "cpu_load": ("cpuTime", _REQUIRED_SHARE_IF_CONTENDED),
-    "disk_fill": ("diskSpace", _REQUIRED_SHARE),
-    "file_descriptors": ("files", _REQUIRED_SHARE),
-    "memory_pressure": ("memory", _REQUIRED_SHARE),
-}
-"""For each type of fault, the resource that it consumes and the share of the requested amount that it must reach."""
 
 
 def shortfall(fault_type: str, effect: Mapping[str, int]) -> AmountNotReached | TargetPartlyMissed | None:
@@ -36,5 +30,8 @@ def shortfall(fault_type: str, effect: Mapping[str, int]) -> AmountNotReached | 
         return TargetPartlyMissed(misses)
     requested = effect.get("requested", 0)
     reached = effect.get("reached", 0)
-    resource, required_share = _REQUIREMENTS_BY_FAULT.get(fault_type, ("other", _REQUIRED_SHARE))
-    return AmountNotReached(resource, reached / requested) if reached < required_share * requested else None
+    traits = traits_of(fault_type)
+    required_share = _REQUIRED_SHARE_IF_CONTENDED if traits.competes_for_resource else _REQUIRED_SHARE
+    if reached < required_share * requested:
+        return AmountNotReached(traits.consumed_resource, reached / requested)
+    return None

@@ -47,6 +47,7 @@ from raftchaos.experiments.reasons.execution import (
 )
 from raftchaos.experiments.resolved import AssertionKind, ResolvedOrchestration
 from raftchaos.faults.spec.redirect_steps import selection_of
+from raftchaos.faults.spec.registry import traits_of
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.measurements.call_log import CallLog, CallSlot, RequestPeriod
 from raftchaos.probes.spec.resolved import ProbePhase
@@ -630,9 +631,10 @@ def _delay_of_every_call_ms(fault: ResolvedFault) -> float | None:
     is_selective = any(parameters.get(name) for name in ("match", "call", "sample", "pulse", "quantiles", "jitterMs"))
     if is_selective or parameters.get("probability", 1) < 1:
         return None
-    if fault.type == "blackhole":
+    call_delay = traits_of(fault.type).call_delay
+    if call_delay == "unbounded":
         return _MIN_VISIBLE_DELAY_MS  # The true delay is the service's timeout, which is unknown.
-    delay_ms: float = parameters.get("latencyMs", 0) if fault.type == "latency" else 0
+    delay_ms: float = parameters.get("latencyMs", 0) if call_delay == "latencyMs" else 0
     return delay_ms if delay_ms >= _MIN_VISIBLE_DELAY_MS else None
 
 

@@ -50,6 +50,7 @@ from raftchaos.experiments.reasons.steady_state import NotRecovered, RecoveryUnk
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
 from raftchaos.faults.spec.redirect_steps import selection_of
+from raftchaos.faults.spec.registry import traits_of
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.proxy.results.coverage import CAUSES_WITH_SOURCES, Coverage, MissCause
@@ -449,7 +450,7 @@ def _first_weak_fault(
                 )
         needs_effect = not _had_no_connection_to_end(step, runs, fault_index)
         if needs_effect and effect_count(runs, fault_index) <= 0:
-            if fault.type == "dead_connections":  # It counts every connection that it finds.
+            if traits_of(fault.type).counts_open_connections:
                 return NoOpenConnection(fault.type, step.name)
             run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
             is_from_node = run_reason not in (run_reasons.STAGE_BROKE_SERVICE, run_reasons.STEP_JUDGED)
@@ -464,14 +465,15 @@ def _had_no_connection_to_end(step: ResolvedStep, runs: list[Run], fault_index: 
     outage in full, although it meets only one of them.
     """
     fault = step.faults[fault_index]
-    ends_sessions = fault.type == "postgresql_error" and fault.parameters.get("error") == "admin_shutdown"
-    if fault.type != "reset_peer" and not ends_sessions:
+    if not traits_of(fault.type).parameters.ends_connections(fault.parameters):
         return False
     # A fault that saw a connection and left it alone reports that in a counter.
     if any(any(run.effects[fault_index].values()) for run in runs if fault_index < len(run.effects)):
         return False
     for other_index, other in enumerate(step.faults):
-        refuses_same_clients = other.type == "connection_refused" and other.common.proxies == fault.common.proxies
+        refuses_same_clients = (
+            traits_of(other.type).refuses_connections and other.common.proxies == fault.common.proxies
+        )
         if fault.is_redirected or other.is_redirected:
             refuses_same_clients = refuses_same_clients and selection_of(other) == selection_of(fault)
         if refuses_same_clients and effect_count(runs, other_index) > 0:

@@ -23,7 +23,7 @@ from raftchaos.experiments.statuses import CoordinationMode, InterruptReason, Re
 from raftchaos.experiments.validation.messages import (
     PreviewBody,
 )
-from raftchaos.faults.spec.common_parameters import CommonParameters
+from raftchaos.faults.parameters.common_parameters import CommonParameters
 from raftchaos.proxy.results.coverage import Coverage
 
 MAX_CHECKED_YAML_LENGTH: Final = 64 * 1024

@@ -26,11 +26,11 @@ from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Host, NodeContext
 from raftchaos.faults.catalog.cpu_load import CpuLoadParameters
 from raftchaos.faults.catalog.dns_failure import DnsFailureParameters
 from raftchaos.faults.kubernetes import authorization
+from raftchaos.faults.parameters.network_parameters import NetworkParameters
+from raftchaos.faults.parameters.process_selector import ProcessSelection
 from raftchaos.faults.process import pods
 from raftchaos.faults.runtime import blast_radius, targets
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.faults.spec.network_parameters import NetworkParameters
-from raftchaos.faults.spec.process_selector import ProcessSelection
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import Pod, ResolvedFault, ResolvedStep
 from raftchaos.faults.spec.traffic_access import TrafficAccess

@@ -8,7 +8,7 @@ from msgspec import convert
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.common.schema.fault_type import Every, Pulse
 from raftchaos.common.schema.validator import parse_model_or_raise
-from raftchaos.faults.spec.common_parameters import CommonParameters
+from raftchaos.faults.parameters.common_parameters import CommonParameters
 from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
 from raftchaos.proxy.spec.proxy_spec import encode_for_proxy

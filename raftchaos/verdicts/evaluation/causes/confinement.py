@@ -12,37 +12,16 @@ and those that its probes and loads address.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from typing import Final
 
 from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.faults.spec.registry import traits_of
 from raftchaos.probes.catalog import PROBES, probe_type
 from raftchaos.probes.catalog.base import find_hosts
-from raftchaos.proxy.catalog import PROXY_FAULTS
-
-_NETWORK_FAULTS: Final = frozenset(
-    {
-        "address_change",
-        "dead_connections",
-        "dns_failure",
-        "network_bandwidth",
-        "network_delay",
-        "packet_loss",
-        "packet_reject",
-        "partition",
-    }
-)
-_PROCESS_FAULTS: Final = frozenset({"file_descriptors", "process_kill", "process_pause"})
-_WORKLOAD_FAULTS: Final = frozenset({"pod_failure", "pod_kill", "scale"})
-_CONFINABLE_FAULTS: Final = _NETWORK_FAULTS | _PROCESS_FAULTS | _WORKLOAD_FAULTS | frozenset(PROXY_FAULTS)
-"""The faults that stay inside the pods that they target.
-
-The others consume a node's CPU, memory or disks, act on the node itself, or run commands that can do anything.
-"""
 
 
 def confining_namespaces(experiment: ResolvedOrchestration) -> tuple[str, ...]:
     """Return the sorted namespaces outside of which an experiment's faults cannot act, or () if there are none."""
-    if any(fault.type not in _CONFINABLE_FAULTS for step in experiment.steps for fault in step.faults):
+    if not all(traits_of(fault.type).stays_in_pods for step in experiment.steps for fault in step.faults):
         return ()
     return _target_namespaces(experiment)
 

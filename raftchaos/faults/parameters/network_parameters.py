@@ -17,7 +17,7 @@ from raftchaos.common.schema.base import ONE_OR_MORE, Constraint, ErrorMessage, 
 from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.common.schema.values import CalledHost, DependencyParameter, ServiceName
 from raftchaos.common.schema.violations import FieldConflict, InvalidValue, Violation
-from raftchaos.faults.spec.process_selector import Word
+from raftchaos.faults.parameters.process_selector import Word
 
 _MAX_HOSTS: Final = 64  # Addresses, networks and names in one fault.
 _MAX_PORTS: Final = 64  # Ports and port ranges in one fault.

@@ -1,0 +1,18 @@
+"""`HostFaultType`, the catalog entry of a built-in fault on hosts or pods."""
+
+from __future__ import annotations
+
+from raftchaos.common.schema.fault_type import FaultType
+
+
+class HostFaultType(FaultType, frozen=True, kw_only=True):
+    """The catalog entry of a built-in fault that no proxy injects."""
+
+    implementation: str
+    """The name of the module whose `make(host)` creates the fault. Validation never imports it."""
+    affects_calls_unevenly: bool
+    restarts_dependency: bool = False
+    """Whether the fault acts on its `dependency` itself, and not on the calls to it.
+
+    Plug-ins lack this trait, because all nodes must decide alike about a task, whatever they have installed.
+    """
