@@ -1178,14 +1178,14 @@ MUTANTS = (
         "states are compared at the requested index, not at a later one",
         "cluster.state_machine.machine:ReplicatedState._commit",
         "_kept_index",
-        f"{PEERS}/test_state_comparison.py",
+        "unit/node/agent/test_state_comparison.py",
         "True",
     ),
     Mutant(
         "a peer hashes its state only once it has applied the requested index",
         "node.agent.state_comparison:StateComparison._answer_if_applied",
         "applied_index",
-        f"{PEERS}/test_state_comparison.py",
+        "unit/node/agent/test_state_comparison.py",
     ),
     # ---- unauthenticated clients
     Mutant(

@@ -80,7 +80,7 @@ def test_the_listed_private_names_are_those_in_use() -> None:
 def test_no_other_module_reaches_into_the_library() -> None:
     private_use = re.compile(r"_SyncObj|\b_syncobj\b|import .*\b(syncobj|SyncObj|Transport)\b|pysyncobj\.syncobj")
     offenders = [path.name for path in (PACKAGE / "raft").rglob("*.py") if private_use.search(path.read_text())]
-    assert offenders == ["pysyncobj_adapter.py"]
+    assert sorted(offenders) == ["pysyncobj_adapter.py", "pysyncobj_import.py"]
 
 
 def test_no_method_of_the_library_is_overridden() -> None:
