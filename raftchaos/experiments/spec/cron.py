@@ -4,7 +4,8 @@ Only one server of the cluster computes each due time, and shares it through the
 its own, they could disagree, because time zone rules change and libraries treat daylight saving time differently.
 
 As in Debian's cron, a daily job runs exactly once a day. If a clock change skips the job's hour, the job runs right
-after the change. If the hour is repeated, the job runs only the first time.
+after the change. If the hour is repeated, the job runs only the first time. The library cronsim does so,
+whereas croniter 8.0.0 runs such a job twice.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
 """Handles SIGTERM, SIGINT and SIGHUP from the start of a peer until its process ends or is replaced.
 
 A peer may own proxy processes before its event loop runs and after it has ended, and must close them when it is
-stopped. So one handler covers all that time, rather than those of the event loop. The signals are blocked while the
-command line starts and during a reload, until the new code has its own handler.
+stopped. So one handler covers all that time, rather than those of the event loop. With uvloop 0.23.0, a signal that
+had one of those is even ignored once the loop has closed.
+
+The signals are blocked while the command line starts and during a reload, until the new code has its own handler.
 """
 
 from __future__ import annotations
