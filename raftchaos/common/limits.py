@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from typing import Final
 
-# ---- leases and node health (see docs/explanations/architecture.md)
+# ---- leases and node health (see raftchaos.cluster.leases)
 
 PING_INTERVAL: Final = 0.5
 """The time between two pings with which a node renews its lease."""
@@ -201,7 +201,7 @@ IO_STRESS_FILE_BYTES: Final = 64 * 1024 * 1024
 """The size of the file that each disk stress process uses."""
 
 
-# ---- consensus
+# ---- Raft
 
 MAX_PROPOSALS_IN_FLIGHT: Final = 256
 MAX_COMMAND_BYTES: Final = 512 * 1024

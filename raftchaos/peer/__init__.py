@@ -7,4 +7,6 @@
 - `recovery` starts one from a backup or from the data of an earlier release, which `conversion` converts.
 - `validator_process` loads what the sandboxed workers need to validate documents.
 - `system_service` sets up the peer that systemd runs, and `local` starts peers as child processes.
+
+DESIGN.md lists the processes of a peer.
 """

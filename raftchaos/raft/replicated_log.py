@@ -115,7 +115,7 @@ class ReplicaMetrics(NamedTuple):
 
 
 class MembershipChanger(Protocol):
-    """Changes the members and the leader of a replicated log. `consensus.conf_change` implements it."""
+    """Changes the members and the leader of a replicated log. `conf_change` implements it."""
 
     async def add_voter(
         self, name: str, raft_address: str, *, timeout: float, on_queued: Callable[[], object] = ...

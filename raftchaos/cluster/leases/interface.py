@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class Lease(Protocol):
-    """A read-only view of this peer's lease (see "Leases" in `docs/explanations/architecture.md`)."""
+    """A read-only view of this peer's lease."""
 
     @property
     def end(self) -> float:

@@ -1,4 +1,7 @@
-"""The nodes of a cluster."""
+"""The entries of the node registry, which is the field `nodes` of the replicated state.
+
+The commands that change it are applied in `raftchaos.cluster.state_machine.apply.nodes`.
+"""
 
 from __future__ import annotations
 

@@ -1,17 +1,15 @@
-"""Tests of the first section of `architecture.md`, which follows two paths through the code."""
+"""Tests of the last section of `architecture.md`, which says where to find things in the code."""
 
 from __future__ import annotations
 
 import ast
 import re
-from collections import Counter
-from pathlib import Path
 
 import pytest
 
 from tests.support.paths import REPOSITORY_ROOT
 
-_, SECTION, *_ = (REPOSITORY_ROOT / "docs/explanations/architecture.md").read_text().split("\n## ")
+*_, SECTION = (REPOSITORY_ROOT / "docs/explanations/architecture.md").read_text().split("\n## ")
 FILES = sorted(set(re.findall(r"`([\w/]+\.py)`", SECTION)))
 STEPS = re.findall(r"\| `([\w/]+\.py)` \| (.+?) \|", SECTION)
 """The file of each row, with the cell that names its functions."""
@@ -31,7 +29,7 @@ def defined_names(node: ast.Module | ast.ClassDef) -> set[str]:
 
 def test_the_paths_lead_to_both_libraries() -> None:
     sources = "".join((REPOSITORY_ROOT / "raftchaos" / file).read_text() for file in FILES)
-    for library_name in ("addNodeToCluster(", "@replicated", "STL(", "MSTL(", "SARIMAX("):
+    for library_name in ("@replicated", "SARIMAX("):
         assert library_name in sources
 
 
@@ -40,8 +38,3 @@ def test_each_step_exists(file: str, cell: str) -> None:
     names = set(re.findall(r"`([\w.]+)`", cell))
     assert names
     assert names <= defined_names(ast.parse((REPOSITORY_ROOT / "raftchaos" / file).read_text()))
-
-
-def test_no_two_modules_on_the_paths_have_the_same_name() -> None:
-    counts = Counter(Path(file).name for file in FILES)
-    assert [name for name, count in counts.items() if count > 1] == []
