@@ -20,6 +20,7 @@ from raftchaos.cli.tasks.runner import WaitOptions, check_reports, run_experimen
 from raftchaos.cli.views.output import escape, print_note, quoted_command, sanitize, show
 from raftchaos.common.errors import Conflict, RaftchaosError, Refused, UsageError
 from raftchaos.dependency_table.run import cell_positions, scenarios_of
+lazy from raftchaos.probes.catalog import service
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -222,7 +223,7 @@ def _check_repaired(repaired: Sequence[str], experiments: Sequence[Document], ta
     names = {name for cell in table_run.positions.values() for name in (cell.service, cell.dependency)}
     for experiment in experiments:
         probes = experiment.data["spec"].get("steadyState") or ()
-        names.update(probe["parameters"]["service"] for probe in probes if probe["type"] == "service")
+        names.update(probe["parameters"]["service"] for probe in probes if probe["type"] == service.PROBE.type)
     if unknown := [name for name in repaired if name not in names]:
         raise UsageError(
             f"--repaired names {unknown[0]}, which none of these experiments tests",

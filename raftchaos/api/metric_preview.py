@@ -14,7 +14,7 @@ from raftchaos.measurements.probe_failure_text import (
     remedy_for_unreachable_limit,
 )
 from raftchaos.measurements.probe_failures import LimitUnreachable, MeasurementFailure
-from raftchaos.probes.catalog import prometheus
+from raftchaos.probes.catalog.base import SampleKind
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 from raftchaos.verdicts.evaluation.active_intervals import active_ms, common_pulse
@@ -36,7 +36,7 @@ async def preview_metric_probes(
     Raises:
         Refused: A query cannot reach its limit.
     """
-    probes = [probe for probe in experiment.steady_state if probe.type == prometheus.PROBE.type]
+    probes = [probe for probe in experiment.steady_state if probe.traits.samples is SampleKind.METRIC]
     results = await asyncio.gather(*map(check_once, probes))
     for probe, result in zip(probes, results, strict=True):
         if isinstance(result.failure, LimitUnreachable):

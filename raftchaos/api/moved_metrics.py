@@ -25,7 +25,7 @@ from raftchaos.common.identity.roles import Role
 from raftchaos.common.schema.secrets import HIDDEN
 from raftchaos.experiments.secrets import placeholder
 from raftchaos.node.observation.moved_search import MovedSearch
-from raftchaos.probes.catalog import alert, prometheus
+from raftchaos.probes.catalog.base import SampleKind
 from raftchaos.probes.catalog.prometheus import PrometheusParameters
 from raftchaos.probes.metrics.promql import PromQlError, find_selectors
 from raftchaos.verdicts.report.moved_text import with_wording
@@ -109,10 +109,10 @@ async def find_moved_metrics(
 def _known_sources(task: Task | None, state: ClusterState, now_ms: int) -> Iterator[_Source]:
     """Yield the sources, with the task's own queries first."""
     if task is not None:
-        yield from _probe_sources(task, prometheus.PROBE.type, state)
+        yield from _probe_sources(task, SampleKind.METRIC, state)
     yield from _objective_sources("" if task is None else task.orchestration.environment, state, now_ms)
     if task is not None:
-        yield from _probe_sources(task, alert.PROBE.type, state)
+        yield from _probe_sources(task, SampleKind.ALERT, state)
 
 
 def _objective_sources(environment: str, state: ClusterState, now_ms: int) -> Iterator[_Source]:
@@ -127,16 +127,16 @@ def _objective_sources(environment: str, state: ClusterState, now_ms: int) -> It
             yield _Source(msgspec.convert(stored.source.probe_parameters(), PrometheusParameters), nodes)
 
 
-def _probe_sources(task: Task, probe_type: str, state: ClusterState) -> Iterator[_Source]:
+def _probe_sources(task: Task, samples: SampleKind, state: ClusterState) -> Iterator[_Source]:
     for probe in task.orchestration.steady_state:
-        if probe.type == probe_type:
+        if probe.traits.samples is samples:
             fields = {name: value for name, value in probe.parameters.items() if name in _SERVER_FIELDS}
             parameters = msgspec.convert({"query": "up", **fields}, PrometheusParameters)
             nodes = assigned_nodes(probe.source_nodes, task, state.nodes, probe.preferred_nodes)
             yield _Source(
                 parameters,
                 nodes,
-                may_be_alertmanager=probe_type == alert.PROBE.type,
+                may_be_alertmanager=samples is SampleKind.ALERT,
                 missing_secrets=task.orchestration.missing_secrets,
             )
 

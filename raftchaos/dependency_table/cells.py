@@ -18,7 +18,9 @@ from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
 from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
 from raftchaos.measurements.probe_failures import SequenceFailed, SlowResponse
-from raftchaos.probes.spec.resolved import LAGGING_PROBE_TYPES, SourcePolicy
+from raftchaos.probes.catalog import probe_traits
+from raftchaos.probes.catalog.base import EvidenceSource, SampleKind
+from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.reports import fixes
 from raftchaos.verdicts.evaluation.active_intervals import merge_intervals
 from raftchaos.verdicts.evaluation.recovery import CONFIRMATION_SECONDS
@@ -124,7 +126,7 @@ def _observed(report: TaskReport) -> ObservedService | None:
 def _nodes_of_service(report: TaskReport) -> tuple[str, ...]:
     """Return where the service was observed. That is not where the fault was, if its dependency was restarted."""
     definitions = report.experiment.steady_state if report.experiment else ()
-    sources = next((probe.source_nodes for probe in definitions if probe.type == "service"), SourcePolicy.TARGETS)
+    sources = next((probe.source_nodes for probe in definitions if probe.watches_service), SourcePolicy.TARGETS)
     if isinstance(sources, SourcePolicy):
         return report.task.targets if sources is SourcePolicy.TARGETS else ()
     return sources.names
@@ -216,7 +218,7 @@ def _judge_passed(position: CellPosition, report: TaskReport) -> tuple[CellOutco
     observed = _observed(report)
     definitions = report.experiment.steady_state if report.experiment else ()
     instance_names = {probe.name for probe in definitions if probe.source_nodes is SourcePolicy.TARGETS}
-    checks = [probe for probe in report.probes if probe.type != "service"]
+    checks = [probe for probe in report.probes if probe_traits(probe.type).samples is not SampleKind.SERVICE_ACTIVITY]
     outside_checks = [probe for probe in checks if probe.name not in instance_names]
     has_instance_failed = any(_has_failed(report, probe) for probe in checks if probe.name in instance_names)
     is_instance_cut_off = position.dependency is None
@@ -243,7 +245,8 @@ def _has_failed(report: TaskReport, probe: ReportedProbe) -> bool:
     task = report.task
     recovery_ms = task.service.time_to_recovery_ms if task.service else None
     until_ms = None
-    if _has_switch_errors(report) and recovery_ms is not None and probe.type not in LAGGING_PROBE_TYPES:
+    is_lagging = probe_traits(probe.type).source is EvidenceSource.MONITORING
+    if _has_switch_errors(report) and recovery_ms is not None and not is_lagging:
         # A redirect lasts at least until the recovery is confirmed.
         until_ms = report.faults_ended_ms + recovery_ms + int(1000 * CONFIRMATION_SECONDS)
     return ProbeState.BAD in _states_since_fault(report, probe, until_ms)

@@ -27,6 +27,7 @@ from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.onboarding.http_request import Json
 from raftchaos.onboarding.service_plan import ERROR_FAULTS, Dependency, ServicePlan
 from raftchaos.onboarding.system_programs import is_system_program
+from raftchaos.probes.catalog import service
 from raftchaos.probes.spec.application import EVERY_REQUEST
 
 _HANG_SECONDS: Final = 10
@@ -133,9 +134,9 @@ def _with_other_targets(spec: Json, targets: Json, plan: ServicePlan, node: str)
     """Return a spec with other targets, whose probes still observe the service's instance on a node."""
     probes = []
     for probe in spec["steadyState"]:
-        if probe.get("type") == "service" and plan.service.kind is ServiceKind.WORKLOAD:
+        if probe.get("type") == service.PROBE.type and plan.service.kind is ServiceKind.WORKLOAD:
             probes.append({**probe, "from": "one"})  # The name of a node would not outlast a rollout.
-        elif probe.get("type") == "service" or probe.get("from") == "targets":
+        elif probe.get("type") == service.PROBE.type or probe.get("from") == "targets":
             probes.append({**probe, "from": {"names": [node]}})
         else:
             probes.append(probe)
@@ -178,7 +179,7 @@ def _probes(plan: ServicePlan, node: str, observed: Json, *, must_keep_working: 
     """Return the steady state, beginning with the `service` probe, whose parameters are `observed`."""
     # The space keeps the name apart from those of the application's requests.
     name = f"service {sanitize_name(plan.service.name)}"[: limits.MAX_NAME_LENGTH].strip()
-    probes: list[Json] = [{"name": name, "type": "service", "parameters": observed}]
+    probes: list[Json] = [{"name": name, "type": service.PROBE.type, "parameters": observed}]
     probes += [{"objective": objective} for objective in plan.objectives]
     if plan.has_application:
         probes.append({"request": EVERY_REQUEST})

@@ -176,7 +176,7 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
         iteration_bytes += len(slots(task, index, task.iterations)) * attempts * max_run_bytes(task, index)
     proxy_bytes = sum(len(proxy) + 10 for name in task.targets if name in nodes for proxy in nodes[name].proxies)
     evaluation_bytes = 3 * limits.MAX_SERVICE_REASON_BYTES
-    if any(probe.type == "service" for probe in orchestration.steady_state):
+    if any(probe.watches_service for probe in orchestration.steady_state):
         evaluation_bytes += limits.MAX_SERVICE_REASON_BYTES
     evaluation_bytes += sum(len(probe.name.encode()) + _PROBE_RESULT_BYTES for probe in orchestration.steady_state)
     evaluation_bytes += len(orchestration.hooks) * len(HookAt) * _HOOK_RESULT_BYTES

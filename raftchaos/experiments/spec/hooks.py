@@ -11,6 +11,7 @@ from msgspec import Meta
 
 from raftchaos.common.schema.base import UNIQUE_ITEMS, SpecModel
 from raftchaos.common.schema.values import StepName
+from raftchaos.probes.catalog import ActionName
 
 
 class Hook(SpecModel):
@@ -25,7 +26,7 @@ class Hook(SpecModel):
         "fault is "
         "reverted and the service's recovery has been observed), or both.",
     ]
-    type: Annotated[Literal["http", "command"], "Type of the action: http or command. See [probes.md](probes.md)."]
+    type: Annotated[ActionName, "Type of the action: http or command. See [probes.md](probes.md)."]
     parameters: Annotated[dict[str, Any], "The same parameters as for a probe of this type."] = {}
     expect: Annotated[dict[str, Any], "The result that counts as success, as for a probe of this type."] = {}
     timeout_seconds: Annotated[

@@ -12,9 +12,11 @@ from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.schema.base import UNIQUE_ITEMS, ErrorMessage, SpecModel
 from raftchaos.common.schema.values import Label, Name, StepName
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.probes.catalog import ProbeName
+from raftchaos.probes.catalog import ProbeName, probe_traits
+from raftchaos.probes.catalog.base import SampleKind
 from raftchaos.probes.spec.application import RequestReference
 from raftchaos.probes.spec.resolved import DEFAULT_MAX_OUTAGE_SECONDS, SourcePolicy
+lazy from raftchaos.probes.catalog import prometheus
 
 _Threshold = Annotated[int, Meta(ge=1, le=100)]
 
@@ -111,13 +113,14 @@ class Probe(SpecModel):
 
     @classmethod
     def normalize(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
-        if data.get("type") == "service":
+        type_name = data.get("type")
+        if isinstance(type_name, str) and probe_traits(type_name).samples is SampleKind.SERVICE_ACTIVITY:
             return {"from": "targets", **data}
         if data.get("objective") is None:
             return data
-        return {"name": data["objective"], "type": "prometheus", **data}
+        return {"name": data["objective"], "type": prometheus.PROBE.type, **data}
 
     def validate(self) -> Violation | None:
-        if self.objective is not None and (self.type != "prometheus" or self.parameters):
+        if self.objective is not None and (self.type != prometheus.PROBE.type or self.parameters):
             return FieldConflict("either objective, or type and parameters")
         return None

@@ -20,6 +20,7 @@ from raftchaos.common import limits
 from raftchaos.common.schema.errors import Location, Path, Problems, format_value
 from raftchaos.common.schema.violations import InvalidValue, UnknownReference
 from raftchaos.common.schema.yaml_loader import RawDocument
+from raftchaos.probes.catalog import http
 from raftchaos.probes.spec.application import EVERY_REQUEST
 
 _URL_PLACEHOLDER: Final = "{{ url }}"
@@ -125,7 +126,7 @@ class _Expansion:
         if "application" in self._spec or not isinstance(entry, Mapping):
             return entry
         parameters = entry if field == "load" else _as_mapping(entry.get("parameters"))
-        if parameters.get("url") != _URL_PLACEHOLDER or entry.get("type", "http") != "http":
+        if parameters.get("url") != _URL_PLACEHOLDER or not _is_http(entry):
             return entry
         remaining = {key: value for key, value in parameters.items() if key not in _REQUEST_FIELDS}
         if field == "load":
@@ -137,7 +138,7 @@ class _Expansion:
         self._has_references = True
         name = entry["request"]
         names = [request["name"] for request in self._requests]
-        if entry.get("type", "http") != "http":
+        if not _is_http(entry):
             violation = InvalidValue("http, because the probe has a `request`")
             self._problems.add(location.origin, (*location.path, "type"), format_value(entry["type"]), violation)
             return []
@@ -152,7 +153,7 @@ class _Expansion:
 
     def _build_probe(self, entry: Mapping[str, Any], request_index: int, path: Path) -> dict[str, Any]:
         request = self._requests[request_index]
-        probe = {"name": request["name"], "type": "http", **entry}
+        probe = {"name": request["name"], "type": http.PROBE.type, **entry}
         del probe["request"]
         if entry["request"] == EVERY_REQUEST and isinstance(entry.get("name"), str):
             probe["name"] = f"{entry['name']}: {request['name']}"[-limits.MAX_NAME_LENGTH :].strip()
@@ -237,6 +238,11 @@ class _Expansion:
 def _entries(spec: Mapping[str, Any], field: str) -> list[tuple[int, Any]]:
     entries = spec.get(field)
     return list(enumerate(entries)) if isinstance(entries, list) else []
+
+
+def _is_http(entry: Mapping[str, Any]) -> bool:
+    """Return whether a probe is an `http` probe. That is the default for an entry without a type, such as a load."""
+    return bool(entry.get("type", http.PROBE.type) == http.PROBE.type)
 
 
 def _as_mapping(value: object) -> Mapping[str, Any]:

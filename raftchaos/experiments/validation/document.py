@@ -543,7 +543,7 @@ def _build_experiment(
     ]
     steady_state += spec.safety.implied_probes()
     steady_state += recovery_checks([load.name for load in spec.load], tuple(steady_state))
-    watches_service = any(probe.type == "service" for probe in steady_state)
+    watches_service = any(probe.watches_service for probe in steady_state)
     default_recovery_seconds = SERVICE_RECOVERY_TIMEOUT_SECONDS if watches_service else DEFAULT_RECOVERY_TIMEOUT_SECONDS
     return ResolvedOrchestration(
         name=model.metadata.name,

@@ -27,9 +27,10 @@ from raftchaos.experiments.spec.steady_state import Probe, resolve_source_nodes
 from raftchaos.experiments.validation.faults import ValidationContext, check_serializable, reject_nulls_and_references
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.catalog import PROBES, probe_type
-from raftchaos.probes.catalog.base import DEFAULT_ERROR_SHARE, PolledExpected
+from raftchaos.probes.catalog.base import DEFAULT_ERROR_SHARE, EvidenceSource, PolledExpected, ProbeType
 from raftchaos.probes.spec.http_requests import FIELDS_WITH_SECRETS
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
+lazy from raftchaos.probes.catalog import traffic
 
 _DEFAULT_INTERVAL_SECONDS: Final = 1.0
 # By the rule of three, this many good checks rule out the default share of errors with 95% confidence.
@@ -40,8 +41,6 @@ _BASELINE_TIMEOUT_SECONDS: Final = 30.0
 # The extra time that a traffic probe needs, because real requests arrive unevenly.
 _TRAFFIC_MARGIN_SECONDS: Final = 5
 _BREAKER_SILENCE_SECONDS: Final = 5  # An open circuit breaker is recognized after this long without a request.
-_PASSIVE_PROBE_TYPES: Final = ("service", "traffic", "health")
-"""The probe types that evaluate existing measurements instead of checking the service themselves."""
 ProbeArguments = Mapping[str, Mapping[str, Any]]
 """The `parameters` and `expect` of a probe, including all defaults."""
 
@@ -95,8 +94,8 @@ def resolve_probe(
         expects_scattered_errors: Whether `may_hide_scattered_errors` holds for any step.
     """
     parameters = arguments["parameters"]
-    only_reads = model.type == "http" and parameters["method"] in ("GET", "HEAD") and not parameters.get("sequence")
-    allows_extra_checks = only_reads and model.interval_seconds is None and not request_rate_matters
+    traits = probe_type(model.type)
+    allows_extra_checks = traits.only_reads(parameters) and model.interval_seconds is None and not request_rate_matters
     return ResolvedProbe(
         name=model.name,
         type=model.type,
@@ -104,7 +103,7 @@ def resolve_probe(
         expect=arguments["expect"],
         during=tuple(phase for phase in ProbePhase if phase in model.during),
         source_nodes=resolve_source_nodes(model.from_ or "one"),
-        calls_loopback=model.from_ is None and _has_loopback_address(model.type, parameters),
+        calls_loopback=model.from_ is None and _has_loopback_address(traits, parameters),
         timeout_seconds=_BASELINE_TIMEOUT_SECONDS if model.timeout_seconds == "baseline" else model.timeout_seconds,
         derives_timeout=model.timeout_seconds == "baseline",
         interval_seconds=model.interval_seconds or _DEFAULT_INTERVAL_SECONDS,
@@ -117,10 +116,12 @@ def resolve_probe(
     )
 
 
-def _has_loopback_address(probe_type_name: str, parameters: Mapping[str, Any]) -> bool:
+def _has_loopback_address(traits: ProbeType, parameters: Mapping[str, Any]) -> bool:
     """Return whether a probe calls the service at an address that means something else on each host."""
-    url = {"http": parameters.get("url"), "tcp": f"//{parameters.get('address')}"}.get(probe_type_name)
-    return url is not None and is_loopback(urlsplit(url).hostname or "")
+    if traits.source is not EvidenceSource.REQUEST:
+        return False
+    url = parameters.get("url") or f"//{parameters.get('address', '')}"
+    return is_loopback(urlsplit(url).hostname or "")
 
 
 def recovery_checks(load_names: Sequence[str], probes: Sequence[ResolvedProbe]) -> Iterator[ResolvedProbe]:
@@ -130,7 +131,7 @@ def recovery_checks(load_names: Sequence[str], probes: Sequence[ResolvedProbe]) 
     and again after the last one. They may fail in between.
     """
     observed_loads = {
-        probe.parameters.get("load") for probe in probes if probe.type == "traffic" and ProbePhase.AFTER in probe.during
+        probe.parameters.get("load") for probe in probes if probe.counts_traffic and ProbePhase.AFTER in probe.during
     }
     probe_names = {probe.name for probe in probes}
     for number, load_name in enumerate(load_names, start=1):
@@ -139,7 +140,7 @@ def recovery_checks(load_names: Sequence[str], probes: Sequence[ResolvedProbe]) 
         yield ResolvedProbe(
             # A name in a document cannot contain a slash, so the second form is always unique.
             name=load_name if load_name not in probe_names else f"load/{number}",
-            type="traffic",
+            type=traffic.PROBE.type,
             parameters={"load": load_name},
             expect={"maxErrorRate": DEFAULT_ERROR_SHARE},
             during=(ProbePhase.BEFORE, ProbePhase.AFTER),
@@ -163,7 +164,7 @@ def resolve_hook(model: Hook, arguments: ProbeArguments) -> ResolvedHook:
 def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads: Sequence[str]) -> None:
     """Check that a traffic probe refers to an existing load (requests that raftchaos itself sends)."""
     name = probe.parameters.get("load")
-    if probe.type == "traffic" and name is not None and name not in loads:
+    if probe.counts_traffic and name is not None and name not in loads:
         violation = UnknownReference(
             tuple(loads), "" if loads else "the name of a load, but this orchestration has none"
         )
@@ -175,9 +176,7 @@ def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads
 def _min_stage_seconds(probe: ResolvedProbe) -> float:
     """Return how long a stage must last for this probe to determine whether the service survives it."""
     # A burst is measured from its first failed sample to its last, so detecting a longer one takes extra time.
-    return probe.max_outage_seconds + (
-        _TRAFFIC_MARGIN_SECONDS if probe.type == "traffic" else 2 * probe.interval_seconds
-    )
+    return probe.max_outage_seconds + (_TRAFFIC_MARGIN_SECONDS if probe.counts_traffic else 2 * probe.interval_seconds)
 
 
 def check_thresholds(
@@ -189,7 +188,7 @@ def check_thresholds(
     timeout, a step is too short to be evaluated, or `successThreshold` consecutive checks take longer than the time
     allowed for recovery.
     """
-    if probe.type == "service" and not {ProbePhase.BEFORE, ProbePhase.AFTER}.issubset(probe.during):
+    if probe.watches_service and not {ProbePhase.BEFORE, ProbePhase.AFTER}.issubset(probe.during):
         expected = "before and after, because a service probe compares the two"
         context.problems.add(
             context.origin, (*context.path, "during"), ", ".join(probe.during), FieldConflict(expected)
@@ -204,7 +203,6 @@ def check_thresholds(
             actual,
             FieldConflict("a timeoutSeconds that is at least as long as maxLatencyMs"),
         )
-    is_traffic_probe = probe.type == "traffic"
     needed_seconds = _min_stage_seconds(probe)
     shortest_stage_seconds = min(
         (step.duration_seconds for step in steps if step.stage is not None), default=needed_seconds
@@ -218,7 +216,7 @@ def check_thresholds(
         context.problems.add(context.origin, (*context.path, "maxOutageSeconds"), actual, FieldConflict(expected))
     interval = probe.interval_seconds
     shortest_step_seconds = min((step.duration_seconds for step in steps if step.runs_full_duration), default=interval)
-    if ProbePhase.CHAOS in probe.during and not is_traffic_probe and shortest_step_seconds < interval:
+    if ProbePhase.CHAOS in probe.during and not probe.counts_traffic and shortest_step_seconds < interval:
         actual = (
             f"{interval:g}, but a step lasts only {shortest_step_seconds:g} s: too short to see whether the "
             "service survives it"
@@ -226,7 +224,7 @@ def check_thresholds(
         expected = f"a shorter interval, or steps of at least {2 * interval:g} s"
         context.problems.add(context.origin, (*context.path, "intervalSeconds"), actual, FieldConflict(expected))
     recovery_seconds = probe.success_threshold * interval
-    if ProbePhase.AFTER in probe.during and not is_traffic_probe and recovery_seconds > recovery_timeout_seconds:
+    if ProbePhase.AFTER in probe.during and not probe.counts_traffic and recovery_seconds > recovery_timeout_seconds:
         actual = (
             f"{probe.success_threshold}, which takes {recovery_seconds:g} s at this interval, "
             f"but recoveryTimeoutSeconds is {recovery_timeout_seconds:g} s"
@@ -279,7 +277,8 @@ def check_assertion(
             context.origin, (*context.path, field), format_value(assertion.subject), violation, word=assertion.subject
         )
         return
-    if assertion.kind is AssertionKind.MAX_DETECTION_SECONDS and probe.type in _PASSIVE_PROBE_TYPES:
+    is_passive = probe.traits.source is EvidenceSource.OWN_MEASUREMENTS
+    if assertion.kind is AssertionKind.MAX_DETECTION_SECONDS and is_passive:
         actual = f"a probe of the type {probe.type}"
         expected = "an active probe, such as alert or http"
     elif assertion.kind is AssertionKind.MAX_DETECTION_SECONDS and ProbePhase.CHAOS in probe.during:

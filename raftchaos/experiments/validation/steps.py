@@ -34,7 +34,8 @@ from raftchaos.experiments.validation.faults import ValidationContext
 from raftchaos.experiments.validation.step_variants import StepVariant
 from raftchaos.faults.spec.resolved import Condition, PodRule, ResolvedStep
 from raftchaos.probes.catalog import probe_type
-from raftchaos.probes.spec.resolved import LAGGING_PROBE_TYPES, ProbePhase
+from raftchaos.probes.catalog.base import EvidenceSource
+from raftchaos.probes.spec.resolved import ProbePhase
 
 _NESTING_STEP_FIELDS: Final = frozenset({"name", "orchestration", "when", "else"})
 """The fields that a step may have if it refers to another experiment."""
@@ -98,11 +99,11 @@ def check_conditions(context: ValidationContext, spec: Mapping[str, Any], resolv
 
 def check_until(context: ValidationContext, resolved: ResolvedOrchestration) -> None:
     """Check that the service's recovery can be judged under each step that waits for it."""
-    types_after = {probe.type for probe in resolved.steady_state if ProbePhase.AFTER in probe.during}
+    sources_after = {probe.traits.source for probe in resolved.steady_state if ProbePhase.AFTER in probe.during}
     for step in resolved.steps:
         if not step.until_recovered:
             continue
-        if types_after.issubset(LAGGING_PROBE_TYPES):
+        if sources_after <= {EvidenceSource.MONITORING}:
             expected = "a probe in steadyState that applies `after`, other than metrics and alerts, which come too late"
         elif resolved.steps_in_parallel:
             expected = "until only without stepsInParallel"
@@ -119,7 +120,7 @@ def check_watched_dependencies(context: ValidationContext, resolved: ResolvedOrc
     watched = {
         (probe.parameters["service"], probe.watched_dependency)
         for probe in resolved.steady_state
-        if probe.type == "service"
+        if probe.watches_service
     }
     services = {service for service, _ in watched}
     faulted = [(fault.common.service, fault.common.called) for step in resolved.steps for fault in step.faults]

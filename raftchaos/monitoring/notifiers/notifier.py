@@ -32,6 +32,7 @@ from raftchaos.monitoring.notifiers.payloads import (
     slack_body,
     webhook_body,
 )
+from raftchaos.probes.catalog import http
 from raftchaos.probes.spec.resolved import ResolvedProbe
 
 NOTICE_TIMEOUT: Final = 10.0
@@ -96,7 +97,7 @@ class Notifier:
         if proxy := _proxy_for(self._url):
             request["proxyUrl"] = proxy
         failure = await self._run_probe(
-            ResolvedProbe(self.name, "http", request, {"status": ["2xx"]}, timeout_seconds=NOTICE_TIMEOUT)
+            ResolvedProbe(self.name, http.PROBE.type, request, {"status": ["2xx"]}, timeout_seconds=NOTICE_TIMEOUT)
         )
         if isinstance(failure, UnexpectedStatus) and failure.redirect is not None:
             failure = replace(failure, redirect=None)  # The HTTP redirect may reveal the receiver's secret URL.

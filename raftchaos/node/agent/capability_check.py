@@ -27,7 +27,6 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.runtime.interface import DryRunDetails, RunExecutor
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.node.context import PeerContext
-from raftchaos.probes.catalog import service
 
 CAPABILITY_TIMEOUT: Final = 2.5
 """The time for the target nodes to report whether they can run a task.
@@ -139,7 +138,7 @@ class CapabilityChecker:
             Refused: If too few nodes can run a step. The message gives their reasons.
         """
         steps = (*orchestration.steps_for_nodes, *orchestration.redirects)
-        has_service_probe = any(probe.type == service.PROBE.type for probe in orchestration.steady_state)
+        has_service_probe = any(probe.watches_service for probe in orchestration.steady_state)
         capabilities = await self.query(steps, nodes, has_service_probe=has_service_probe)
         needs_every_target = orchestration.mode not in ASSIGNED_MODES
         for step_index, step in enumerate(steps):

@@ -22,6 +22,7 @@ from raftchaos.cluster.state_machine.commands import HookCalled
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.measurements.probe_failures import ProbeFailure
 from raftchaos.node.context import PeerContext
+from raftchaos.probes.catalog import http
 from raftchaos.probes.spec.resolved import ResolvedProbe, SourcePolicy
 
 ID_HEADER: Final = "Raftchaos-Id"
@@ -126,7 +127,7 @@ class HookRunner:
             if phase in hook.at and index not in called_indexes:
                 key = f"{task.id}/{phase}/{index}"
                 probe = hook.action
-                if probe.type == "http":
+                if probe.type == http.PROBE.type:
                     headers = {**(probe.parameters.get("headers") or {}), ID_HEADER: key}
                     probe = replace(probe, parameters={**probe.parameters, "headers": headers})
                 self._due_calls[key] = HookCalled(task.id, index, phase)

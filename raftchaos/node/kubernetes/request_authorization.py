@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address
-from typing import Any, Final
+from typing import Any
 from urllib.parse import urlencode
 
 from raftchaos.common.network.kubernetes import Kubernetes
@@ -15,22 +15,17 @@ from raftchaos.common.schema.base import SpecModel
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.kubernetes.authorization import check_user
 from raftchaos.faults.network import host_resolver
-from raftchaos.probes.catalog import PROBES, probe_type
 from raftchaos.probes.catalog.base import find_hosts
 
 Address = IPv4Address | IPv6Address
-_PASSIVE_PROBE_TYPES: Final = frozenset({"alert", "health", "prometheus", "service", "traffic"})
-"""The probes that contact no workload. They only read data that monitoring or raftchaos has already collected.
-
-A `service` probe is checked on the node, for each instance that it finds (`raftchaos.faults.observation.instances`).
-"""
 
 
 def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) -> None:
     """Check that the user may access everything that an experiment's loads, hooks and probes contact.
 
-    If a request names neither a host nor a namespace, the user needs access to the node. The probes in
-    `_PASSIVE_PROBE_TYPES` need no permission.
+    If a request names neither a host nor a namespace, the user needs access to the node. A probe that contacts
+    no workload needs no permission here. A `service` probe is checked on the node, for each instance that it finds
+    (`raftchaos.faults.observation.instances`).
 
     Raises:
         Refused: If the user lacks access.
@@ -44,10 +39,8 @@ def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) ->
     ):
         return
     probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
-    requests: list[tuple[type[SpecModel] | None, Mapping[str, Any]]] = [
-        (probe_type(probe.type).parameters if probe.type in PROBES else None, probe.parameters)
-        for probe in probes
-        if probe.type not in _PASSIVE_PROBE_TYPES
+    requests: list[tuple[type[SpecModel], Mapping[str, Any]]] = [
+        (probe.traits.parameters, probe.parameters) for probe in probes if probe.traits.contacts_workloads
     ]
     requests += [(type(load.parameters), load.parameters.to_document()) for load in experiment.load]
     hosts = set[str]()

@@ -18,11 +18,11 @@ This package only describes probes. `raftchaos.probes.runtime` runs them.
 
 from __future__ import annotations
 
+from functools import cache
 from importlib import import_module
-from typing import TYPE_CHECKING, Final, Literal, get_args
+from typing import Final, Literal, get_args
 
-if TYPE_CHECKING:
-    from raftchaos.probes.catalog.base import ProbeType
+from raftchaos.probes.catalog.base import UNSUPPORTED_PROBE, ProbeType
 
 ProbeName = Literal[
     "service", "traffic", "http", "tcp", "prometheus", "alert", "kubernetes", "health", "command", "process", "file"
@@ -30,8 +30,17 @@ ProbeName = Literal[
 """The probe types, with the most commonly needed ones first."""
 PROBES: Final[tuple[str, ...]] = get_args(ProbeName)
 
+ActionName = Literal["http", "command"]
+"""The probe types that can also be the action of a hook."""
 
+
+@cache
 def probe_type(name: str) -> ProbeType:
     """Import and return the catalog entry of a probe type."""
     probe: ProbeType = import_module(f"{__name__}.{name}").PROBE
     return probe
+
+
+def probe_traits(name: str) -> ProbeType:
+    """Return the catalog entry of a stored probe's type, or `UNSUPPORTED_PROBE` if only a newer release knows it."""
+    return probe_type(name) if name in PROBES else UNSUPPORTED_PROBE

@@ -9,7 +9,14 @@ from msgspec import Meta
 from raftchaos.common import limits
 from raftchaos.common.schema.base import ONE_OR_MORE
 from raftchaos.common.schema.violations import MissingField, Violation
-from raftchaos.probes.catalog.base import MonitoringServerParameters, PolledExpected, ProbeType, Text
+from raftchaos.probes.catalog.base import (
+    EvidenceSource,
+    MonitoringServerParameters,
+    PolledExpected,
+    ProbeType,
+    SampleKind,
+    Text,
+)
 
 
 class AlertParameters(MonitoringServerParameters):
@@ -50,8 +57,10 @@ class AlertExpected(PolledExpected):
 
 PROBE = ProbeType(
     type="alert",
+    source=EvidenceSource.MONITORING,
     parameters=AlertParameters,
     expect=AlertExpected,
     summary="none of the selected Prometheus or Alertmanager alerts is firing",
     example={"parameters": {"url": "http://127.0.0.1:9090", "names": ["HighErrorRate"]}},
+    samples=SampleKind.ALERT,
 )

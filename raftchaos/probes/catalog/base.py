@@ -8,6 +8,7 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from enum import Enum, auto
 from typing import Annotated, Any, Final, NamedTuple, get_args, get_origin
 from urllib.parse import urlsplit
 
@@ -253,13 +254,45 @@ class TextExpected(SpecModel):
     ] = None
 
 
+class EvidenceSource(Enum):
+    """Where a probe learns how the service is doing."""
+
+    REQUEST = auto()
+    """The probe sends requests to the `url` or `address` in its parameters, and judges nothing but their results.
+
+    A task then passes only if its faults reached these requests, and reports show them as the clients' traffic.
+    """
+    MONITORING = auto()
+    """The probe asks a monitoring server, so it may show a fault only long after that has begun or ended."""
+    OWN_MEASUREMENTS = auto()
+    """The probe evaluates what raftchaos measures anyway. It makes no check, so it has no prober."""
+    INSPECTION = auto()
+    """The probe looks at the service in any other way, such as through a file, a command or the list of pods."""
+
+
+class SampleKind(Enum):
+    """What a probe reports to the leader, which evaluates each kind in its own way."""
+
+    CHECK = auto()
+    """The result of one check, which describes the present."""
+    METRIC = auto()
+    """The value of a query, which describes an earlier period. Most checks repeat the previous sample."""
+    ALERT = auto()
+    """The state of alerts, which may be pending before they fire."""
+    TRAFFIC = auto()
+    """The counts of one second's requests."""
+    SERVICE_ACTIVITY = auto()
+    """What a service did in one second. It is compared with the time before the first fault."""
+
+
 _SpecModelClass = type[SpecModel]
 
 
 class ProbeType(NamedTuple):
-    """An entry in the catalog of probes."""
+    """An entry in the catalog of probes. Other code decides how to treat a probe by these traits, not by its name."""
 
     type: str
+    source: EvidenceSource
     parameters: _SpecModelClass
     """The class that describes what the probe checks."""
     expect: _SpecModelClass
@@ -272,3 +305,24 @@ class ProbeType(NamedTuple):
 
     The condition of an experiment's step can read that result as `probes.NAME.lastValue`.
     """
+    samples: SampleKind = SampleKind.CHECK
+    is_safeguard: bool = False
+    """Whether the probe protects the node, and says nothing about the service."""
+    only_reads: Callable[[Mapping[str, Any]], bool] = lambda parameters: False
+    """A function that tells from the parameters whether a check changes nothing, so that extra checks are harmless."""
+
+    @property
+    def contacts_workloads(self) -> bool:
+        """Whether the probe does more than read data that monitoring or raftchaos has already collected."""
+        return self.source in (EvidenceSource.REQUEST, EvidenceSource.INSPECTION)
+
+
+UNSUPPORTED_PROBE: Final = ProbeType(
+    type="unsupported",
+    source=EvidenceSource.INSPECTION,
+    parameters=SpecModel,
+    expect=SpecModel,
+    summary="a probe that requires a newer release",
+    example={},
+)
+"""The traits of a type that this release does not know. Such a probe might do anything, and proves nothing."""

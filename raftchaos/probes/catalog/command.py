@@ -11,7 +11,7 @@ from raftchaos.common import limits
 from raftchaos.common.schema.base import Constraint, SpecModel
 from raftchaos.common.schema.names import COMMAND_RULE, is_command
 from raftchaos.common.schema.secrets import SECRET_ARGUMENTS
-from raftchaos.probes.catalog.base import PolledExpected, ProbeType, TextExpected
+from raftchaos.probes.catalog.base import EvidenceSource, PolledExpected, ProbeType, TextExpected
 
 _Argument = Annotated[str, Meta(max_length=limits.MAX_PATH_LENGTH)]
 
@@ -54,6 +54,7 @@ def weak_check_warning(command: Sequence[str], *, reads_output: bool) -> str | N
 
 PROBE = ProbeType(
     type="command",
+    source=EvidenceSource.INSPECTION,
     parameters=CommandParameters,
     expect=CommandExpected,
     summary="a command succeeds; the peer's operator must have allowed it",

@@ -9,7 +9,7 @@ from msgspec import Meta
 from raftchaos.common import limits
 from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.probes.catalog.base import FilePath, PolledExpected, ProbeType, Regex, Text
+from raftchaos.probes.catalog.base import EvidenceSource, FilePath, PolledExpected, ProbeType, Regex, Text
 
 
 class FileParameters(SpecModel):
@@ -46,6 +46,7 @@ class FileExpected(PolledExpected):
 
 PROBE = ProbeType(
     type="file",
+    source=EvidenceSource.INSPECTION,
     parameters=FileParameters,
     expect=FileExpected,
     summary="a file exists, has the right content, or was changed recently",

@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos.common.schema.base import SpecModel
-from raftchaos.probes.catalog.base import PolledExpected, ProbeType
+from raftchaos.probes.catalog.base import EvidenceSource, PolledExpected, ProbeType
 
 
 class HealthParameters(SpecModel):
@@ -27,8 +27,10 @@ class HealthExpected(PolledExpected):
 
 PROBE = ProbeType(
     type="health",
+    source=EvidenceSource.OWN_MEASUREMENTS,
     parameters=HealthParameters,
     expect=HealthExpected,
     summary="the health score of a node is high enough",
     example={"from": "targets", "expect": {"above": 60.0}},
+    is_safeguard=True,
 )

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Annotated, Any
 
 from raftchaos.common.schema.values import HttpToken, RequestBody, StatusPatterns
 from raftchaos.common.schema.violations import Violation
-from raftchaos.probes.catalog.base import Latency, PolledExpected, ProbeType, WebParameters
+from raftchaos.probes.catalog.base import EvidenceSource, Latency, PolledExpected, ProbeType, WebParameters
 from raftchaos.probes.spec.http_requests import (
     ExpectedBody,
     ExpectedHeaders,
@@ -88,13 +89,19 @@ class HttpExpected(PolledExpected):
     ] = None
 
 
+def _only_reads(parameters: Mapping[str, Any]) -> bool:
+    return parameters["method"] in ("GET", "HEAD") and not parameters.get("sequence")
+
+
 _EXAMPLE: dict[str, Any] = {"parameters": {"url": "http://127.0.0.1:8080/health"}, "expect": {"status": 200}}
 
 PROBE = ProbeType(
     type="http",
+    source=EvidenceSource.REQUEST,
     parameters=HttpParameters,
     expect=HttpExpected,
     summary="an HTTP request gets the expected response",
     example=_EXAMPLE,
     found_description="the number at `jsonPath`",
+    only_reads=_only_reads,
 )

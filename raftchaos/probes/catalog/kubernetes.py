@@ -9,7 +9,7 @@ from msgspec import Meta
 from raftchaos.common import limits
 from raftchaos.common.schema.base import Constraint, SpecModel
 from raftchaos.common.schema.names import LABEL_RULE, NAME_RULE, is_label, is_name
-from raftchaos.probes.catalog.base import PolledExpected, ProbeType
+from raftchaos.probes.catalog.base import EvidenceSource, PolledExpected, ProbeType
 
 _Count = Annotated[int, Meta(ge=0, le=1_000_000)]
 _Name = Annotated[str, Constraint(is_name, NAME_RULE)]
@@ -42,6 +42,7 @@ class KubernetesExpected(PolledExpected):
 
 PROBE = ProbeType(
     type="kubernetes",
+    source=EvidenceSource.INSPECTION,
     parameters=KubernetesParameters,
     expect=KubernetesExpected,
     summary="pods are ready, and do not restart",

@@ -8,7 +8,7 @@ from msgspec import Meta
 
 from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.violations import FieldConflict, MissingField, Violation
-from raftchaos.probes.catalog.base import PolledExpected, ProbeType, Text
+from raftchaos.probes.catalog.base import EvidenceSource, PolledExpected, ProbeType, Text
 
 _Count = Annotated[int, Meta(ge=0, le=1_000_000)]
 
@@ -43,6 +43,7 @@ class ProcessExpected(PolledExpected):
 
 PROBE = ProbeType(
     type="process",
+    source=EvidenceSource.INSPECTION,
     parameters=ProcessParameters,
     expect=ProcessExpected,
     summary="a program is running",

@@ -7,7 +7,14 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos.common.schema.violations import FieldConflict, MissingField, Violation
-from raftchaos.probes.catalog.base import MonitoringServerParameters, PolledExpected, ProbeType, Text
+from raftchaos.probes.catalog.base import (
+    EvidenceSource,
+    MonitoringServerParameters,
+    PolledExpected,
+    ProbeType,
+    SampleKind,
+    Text,
+)
 
 QueryValue = Annotated[float, Meta(ge=-1e300, le=1e300)]
 
@@ -42,9 +49,11 @@ class PrometheusExpected(PolledExpected):
 
 PROBE = ProbeType(
     type="prometheus",
+    source=EvidenceSource.MONITORING,
     parameters=PrometheusParameters,
     expect=PrometheusExpected,
     summary="all values of a PromQL query are in the expected range",
     example={"parameters": {"url": "http://127.0.0.1:9090", "query": "up"}, "expect": {"equals": 1.0}},
     found_description="the value of the first series",
+    samples=SampleKind.METRIC,
 )

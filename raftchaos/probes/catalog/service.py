@@ -7,7 +7,7 @@ from typing import Annotated
 from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.values import CalledHost, ServiceName
 from raftchaos.common.schema.violations import FieldConflict, Violation
-from raftchaos.probes.catalog.base import ProbeType
+from raftchaos.probes.catalog.base import EvidenceSource, ProbeType, SampleKind
 
 
 class ServiceParameters(SpecModel):
@@ -35,8 +35,10 @@ class ServiceExpected(SpecModel):
 
 PROBE = ProbeType(
     type="service",
+    source=EvidenceSource.OWN_MEASUREMENTS,
     parameters=ServiceParameters,
     expect=ServiceExpected,
     summary="a running service keeps answering its clients, keeps its processes and goes on with its work",
     example={"parameters": {"service": "shop", "dependency": "redis"}},
+    samples=SampleKind.SERVICE_ACTIVITY,
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from raftchaos.common.schema.base import SpecModel
-from raftchaos.probes.catalog.base import Address, Latency, PolledExpected, ProbeType
+from raftchaos.probes.catalog.base import Address, EvidenceSource, Latency, PolledExpected, ProbeType
 
 
 class TcpParameters(SpecModel):
@@ -26,6 +26,7 @@ class TcpExpected(PolledExpected):
 
 PROBE = ProbeType(
     type="tcp",
+    source=EvidenceSource.REQUEST,
     parameters=TcpParameters,
     expect=TcpExpected,
     summary="a TCP connection is accepted",

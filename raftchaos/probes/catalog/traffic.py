@@ -13,7 +13,7 @@ from msgspec import Meta
 from raftchaos.common import limits
 from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.violations import FieldConflict, MissingField, Violation
-from raftchaos.probes.catalog.base import Latency, ProbeType, Share
+from raftchaos.probes.catalog.base import EvidenceSource, Latency, ProbeType, SampleKind, Share
 
 _Endpoint = Annotated[str, Meta(min_length=1, max_length=limits.MAX_EVENT_NAME_LENGTH)]
 
@@ -77,8 +77,10 @@ class TrafficExpected(SpecModel):
 
 PROBE = ProbeType(
     type="traffic",
+    source=EvidenceSource.OWN_MEASUREMENTS,
     parameters=TrafficParameters,
     expect=TrafficExpected,
     summary="the traffic through the proxies meets expectations for errors, latency or throughput",
     example={"expect": {"maxErrorRate": 0.01}},
+    samples=SampleKind.TRAFFIC,
 )

@@ -12,14 +12,13 @@ from msgspec.structs import replace
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import Record, is_plain
+from raftchaos.probes.catalog import http, probe_traits
+from raftchaos.probes.catalog.base import EvidenceSource, ProbeType, SampleKind
 from raftchaos.probes.spec.load_parameters import LoadParameters
 
 DEFAULT_MAX_OUTAGE_SECONDS: Final = 5
 """The default length of the longest burst of failures that a probe tolerates."""
 BoundedName = Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
-
-LAGGING_PROBE_TYPES: Final = ("prometheus", "alert")
-"""The types of probes that may show a fault only long after it has begun or ended."""
 
 
 class ProbePhase(StrEnum):
@@ -97,9 +96,29 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
         return replace(self, parameters={}, expect=expect, preferred_nodes=())
 
     @property
+    def traits(self) -> ProbeType:
+        """The catalog entry of the probe's type."""
+        return probe_traits(self.type)
+
+    @property
+    def sends_requests(self) -> bool:
+        """Whether the probe judges the service by nothing but the requests that it sends to it."""
+        return self.traits.source is EvidenceSource.REQUEST
+
+    @property
+    def counts_traffic(self) -> bool:
+        """Whether the probe counts the requests of proxies or loads, instead of making checks."""
+        return self.traits.samples is SampleKind.TRAFFIC
+
+    @property
+    def watches_service(self) -> bool:
+        """Whether the probe records a service's activity, instead of making checks."""
+        return self.traits.samples is SampleKind.SERVICE_ACTIVITY
+
+    @property
     def watched_service(self) -> str | None:
         """The service of a `service` probe, or None for any other type."""
-        service: str | None = self.parameters.get("service") if self.type == "service" else None
+        service: str | None = self.parameters.get("service") if self.watches_service else None
         return service
 
     @property
@@ -111,12 +130,12 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     @property
     def judges_fault_windows(self) -> bool:
         """Whether its expectations must hold under each step. A `service` probe has rules of its own instead."""
-        return ProbePhase.CHAOS in self.during and self.type != "service"
+        return ProbePhase.CHAOS in self.during and not self.watches_service
 
     @property
     def http_request_count(self) -> int:
         """The number of requests in one check of an `http` probe, not counting the login. It is 0 for other types."""
-        if self.type != "http":
+        if self.type != http.PROBE.type:
             return 0
         sequence = self.parameters.get("sequence")
         return len(sequence) if isinstance(sequence, list) else 1

@@ -691,7 +691,7 @@ def expectations_for(probe: ResolvedProbe, asserted_share: float | None, alpha: 
         alpha: The significance level for a traffic probe. It is divided evenly among the probe's expectations
             (Bonferroni correction).
     """
-    if probe.type != "traffic":
+    if not probe.counts_traffic:
         allowed_share = probe.expect.get("maxErrorRate", DEFAULT_ERROR_SHARE)
         if asserted_share is not None and allowed_share == DEFAULT_ERROR_SHARE:
             allowed_share = asserted_share

@@ -34,7 +34,6 @@ from raftchaos.experiments.reasons.steady_state import (
 )
 from raftchaos.faults.spec.registry import traits_of
 from raftchaos.faults.spec.resolved import ResolvedStep
-from raftchaos.probes.catalog import service
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.verdicts.evaluation.active_intervals import active_ms, common_pulse, merge_intervals
 
@@ -78,7 +77,7 @@ def summarize_faults(
     probes = {probe.name: probe for probe in task.orchestration.steady_state if probe.judges_fault_windows}
     if not probes:
         has_write_audit = any(load.parameters.audit is not None for load in task.orchestration.load)
-        has_service_probe = any(probe.type == service.PROBE.type for probe in task.orchestration.steady_state)
+        has_service_probe = any(probe.watches_service for probe in task.orchestration.steady_state)
         return None if has_write_audit or has_service_probe else NotCheckedDuringFaults(exposure)
     probes_with_results = [
         summary for summary in probe_summaries if summary.name in probes and summary.counts_during_faults.total
@@ -92,7 +91,7 @@ def summarize_faults(
     return FaultsSurvived(
         exposure,
         worst_summary.name,
-        is_traffic=probes[worst_summary.name].type == "traffic",
+        is_traffic=probes[worst_summary.name].counts_traffic,
         total=worst_summary.counts_during_faults.total,
         wrong=worst_summary.counts_during_faults.failed,
         longest_outage_ms=worst_summary.counts_during_faults.outage_ms,

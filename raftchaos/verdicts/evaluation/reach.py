@@ -64,9 +64,6 @@ from raftchaos.verdicts.evaluation.baseline.call_attribution import (
 )
 from raftchaos.verdicts.evaluation.samples import CallTimings
 
-_REQUEST_PROBE_TYPES: Final = ("http", "tcp")
-"""The types of the probes that judge a service by nothing but the requests that they send to it."""
-
 _ROUNDING_MARGIN_MS: Final = 1
 """The uncertainty of times that were taken on the same node."""
 _CLOCK_MARGIN_MS: Final = 5
@@ -175,7 +172,7 @@ def _sources_of(orchestration: ResolvedOrchestration) -> dict[int, _SourceInfo]:
     for index, probe in enumerate(orchestration.steady_state):
         parameters = probe.parameters
         is_judged = probe.during != (ProbePhase.BEFORE,)
-        if probe.type in _REQUEST_PROBE_TYPES:
+        if probe.sends_requests:
             url = None if parameters.get("sequence") else parameters.get("url")
             request = _request_name(probe.name, url, parameters.get("method", "GET"))
             sources[index] = _SourceInfo(
@@ -206,8 +203,7 @@ def _request_name(source_name: str, url: object, method: str) -> str:
 def _judges_other_traffic(orchestration: ResolvedOrchestration) -> bool:
     """Return whether the verdict also depends on a check that sees more than the requests of a source."""
     for probe in orchestration.steady_state:
-        # A `health` probe is a safeguard for the node, and says nothing about the service.
-        is_about_sources = probe.type in (*_REQUEST_PROBE_TYPES, "health") or probe.parameters.get("load")
+        is_about_sources = probe.sends_requests or probe.traits.is_safeguard or probe.parameters.get("load")
         if probe.during != (ProbePhase.BEFORE,) and not is_about_sources:
             return True
     return any(assertion.kind is AssertionKind.MAX_UNEXPECTED_ANOMALIES for assertion in orchestration.assertions)

@@ -26,7 +26,6 @@ from raftchaos.experiments.reasons.steady_state import (
     TargetNotBack,
 )
 from raftchaos.faults.spec.resolved import ResolvedStep
-from raftchaos.probes.catalog import service
 from raftchaos.verdicts.evaluation.expectation_status import ExpectationStatus
 from raftchaos.verdicts.evaluation.probe_series import ProbeSeries
 from raftchaos.verdicts.evaluation.window_stats import MIN_HEALTHY_STREAK
@@ -69,7 +68,8 @@ class RecoveryEvaluation(NamedTuple):
 
 def confirmation_seconds(task: Task) -> float:
     """Return for how long the service of a task is still observed after it has recovered."""
-    has_only_service_probes = {probe.type for probe in task.orchestration.steady_state} == {service.PROBE.type}
+    probes = task.orchestration.steady_state
+    has_only_service_probes = bool(probes) and all(probe.watches_service for probe in probes)
     return _SERVICE_CONFIRMATION_SECONDS if has_only_service_probes else CONFIRMATION_SECONDS
 
 

@@ -24,7 +24,7 @@ from raftchaos.experiments.reasons.steady_state import (
     TargetLost,
 )
 from raftchaos.experiments.resolved import AssertionKind
-from raftchaos.probes.catalog import alert, prometheus, service, traffic
+from raftchaos.probes.catalog.base import SampleKind
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 from raftchaos.verdicts.evaluation.alert_series import AlertSeries
 from raftchaos.verdicts.evaluation.assertions.evaluator import AssertionEvaluator
@@ -94,9 +94,9 @@ class TaskMonitor:
             if assertion.kind is AssertionKind.MIN_SUCCESS_RATE
         }
         # The traffic probes divide the significance level among them (Bonferroni correction).
-        self._alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
+        self._alpha = ALPHA / max(1, sum(probe.counts_traffic for probe in orchestration.steady_state))
         self.service_series = {
-            index: ServiceSeries(probe) for index, probe in enumerate(task.probes) if probe.type == service.PROBE.type
+            index: ServiceSeries(probe) for index, probe in enumerate(task.probes) if probe.watches_service
         }
         """The series of the `service` probes by index. They keep the baseline from before a redirect, since a new one
         would make work that the redirect has stopped look normal."""
@@ -310,10 +310,10 @@ def counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> C
 
 def _series_for(probe: ResolvedProbe, new_expectations: ExpectationFactory) -> ProbeSeries:
     """Return an empty series of the kind that the probe needs."""
-    if probe.type == traffic.PROBE.type:
+    if probe.counts_traffic:
         return TrafficSeries(probe, new_expectations)
-    if probe.type == prometheus.PROBE.type:
+    if probe.traits.samples is SampleKind.METRIC:
         return MetricSeries(probe, new_expectations)
-    if probe.type == alert.PROBE.type:
+    if probe.traits.samples is SampleKind.ALERT:
         return AlertSeries(probe, new_expectations)
     return PolledSeries(probe, new_expectations)

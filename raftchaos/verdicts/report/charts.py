@@ -217,7 +217,7 @@ def _traffic_charts(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iter
 def _longest_expected_gap(report: TaskReport) -> int:
     """Return the number of intervals that can pass between two checks of a probe that is running normally."""
     probes = report.experiment.steady_state if report.experiment else ()
-    gaps_seconds = (max(probe.interval_seconds, probe.timeout_seconds) for probe in probes if probe.type != "traffic")
+    gaps_seconds = (max(probe.interval_seconds, probe.timeout_seconds) for probe in probes if not probe.counts_traffic)
     return math.ceil(1000 * max(gaps_seconds, default=0.0) / report.interval_ms)
 
 

@@ -16,6 +16,8 @@ from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.service import ServiceResult
+from raftchaos.probes.catalog import probe_traits
+from raftchaos.probes.catalog.base import SampleKind
 from raftchaos.reports.junit import STATUS_BY_VERDICT, Case, Result, Status, Suite
 from raftchaos.verdicts.report import moved_text, tables
 from raftchaos.verdicts.report import text as report_text
@@ -81,7 +83,7 @@ def _verdict_result(report: TaskReport) -> Result:
 def _probe_result(report: TaskReport, probe: ReportedProbe) -> Result:
     if report_text.caused_verdict(report, probe):
         return _verdict_result(report)
-    if probe.type == "service":  # That type makes no checks that could be counted.
+    if probe_traits(probe.type).samples is SampleKind.SERVICE_ACTIVITY:  # It makes no checks that could be counted.
         observed = report.task.service.observed if report.task.service else None
         has_passed = observed is not None and observed.result is not ServiceResult.UNKNOWN and not observed.is_failure
         return Result(Status.PASSED) if has_passed else Result(Status.SKIPPED, "the probe has no result of its own")

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 from raftchaos.common.records.record import to_plain
 from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.probes.catalog import http
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
@@ -37,7 +38,7 @@ def http_target(sender: ResolvedProbe | ResolvedLoad) -> HttpTarget | None:
     """Return the request that a probe or load sends to the service, or None if it sends no HTTP request there."""
     if isinstance(sender, ResolvedLoad):
         return _target_of(to_plain(sender.parameters))
-    return _target_of(sender.parameters) if sender.type == "http" else None
+    return _target_of(sender.parameters) if sender.type == http.PROBE.type else None
 
 
 def first_url(experiment: ResolvedOrchestration) -> str:

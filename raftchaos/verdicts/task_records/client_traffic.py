@@ -33,7 +33,7 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.measurements.failure_counts import FailureCounts, merge_failure_counts
 from raftchaos.measurements.probe_failure_text import describe_failure
 from raftchaos.measurements.traffic_bucket import ALL_ENDPOINTS, decode_failures, decode_totals, endpoint_of_load
-from raftchaos.probes.catalog import prometheus, traffic
+from raftchaos.probes.catalog.base import SampleKind
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.verdicts.evaluation.active_intervals import Interval
 from raftchaos.verdicts.evaluation.baseline.statuses import StatusBaseline
@@ -53,8 +53,6 @@ from raftchaos.verdicts.results.request_names import http_target
 
 TRAFFIC_SAMPLE_DELAY_MS: Final = 2_000
 """The average delay between the start of a one-second interval and a traffic probe's sample for that interval."""
-_REQUEST_PROBE_TYPES: Final = ("http", "tcp")
-"""The probes whose checks are requests to the service. Others read a file or ask a monitoring system, for example."""
 
 
 class TrafficSelector(NamedTuple):
@@ -194,7 +192,7 @@ _TotalsByPeriod = dict[TaskPeriod | None, _Totals]
 
 def observed_selector(probe: ResolvedProbe) -> TrafficSelector | None:
     """Return the proxy traffic that a probe observes, or None if it is not a traffic probe or observes a load."""
-    if probe.type != traffic.PROBE.type:
+    if not probe.counts_traffic:
         return None
     parameters = TrafficProbe.of(probe).parameters
     return None if parameters.load else TrafficSelector(parameters.endpoint or ALL_ENDPOINTS, parameters.proxy)
@@ -202,9 +200,7 @@ def observed_selector(probe: ResolvedProbe) -> TrafficSelector | None:
 
 def _clients_of(experiment: ResolvedOrchestration) -> list[ResolvedProbe | ResolvedLoad]:
     """Return the clients in the order of the report. A traffic probe that observes a load is not a further client."""
-    probes = (
-        probe for probe in experiment.steady_state if probe.type != traffic.PROBE.type or observed_selector(probe)
-    )
+    probes = (probe for probe in experiment.steady_state if not probe.counts_traffic or observed_selector(probe))
     return [*probes, *experiment.load]
 
 
@@ -217,7 +213,7 @@ def timeline_traffic(
     checks = [
         TrafficSecond.from_check(sample)
         for probe in experiment.steady_state
-        if probe.type in _REQUEST_PROBE_TYPES
+        if probe.sends_requests
         for sample in samples[probe.name]
     ]
     return checks + [
@@ -230,7 +226,7 @@ def timeline_subject(experiment: ResolvedOrchestration) -> str:
     selector = _timeline_selector(experiment)
     if selector:
         return _describe_selector(selector)
-    has_probes = any(probe.type in _REQUEST_PROBE_TYPES for probe in experiment.steady_state)
+    has_probes = any(probe.sends_requests for probe in experiment.steady_state)
     if has_probes and experiment.load:
         return "the requests of the probes and loads"
     return "the requests of the probes" if has_probes else "the requests of the loads"
@@ -247,7 +243,7 @@ def _timeline_selector(experiment: ResolvedOrchestration) -> TrafficSelector | N
     specific = [selector for selector in observed if selector != TrafficSelector()]
     if specific:
         return specific[0]
-    sends_requests = any(probe.type in _REQUEST_PROBE_TYPES for probe in experiment.steady_state)
+    sends_requests = any(probe.sends_requests for probe in experiment.steady_state)
     return None if sends_requests and not observed else TrafficSelector()
 
 
@@ -278,7 +274,7 @@ def record_clients(
         elif selector := observed_selector(client):
             totals = _total_observed(samples[client.name], seconds.get(selector, ()), faults)
             via_proxy = selector.proxy
-        elif client.type == prometheus.PROBE.type:
+        elif client.traits.samples is SampleKind.METRIC:
             # Its requests go to the monitoring server, and their results belong to an earlier period.
             totals = {}
             via_proxy = None
@@ -387,7 +383,7 @@ def timeline_totals(
     selector = _timeline_selector(experiment)
     indexes: list[int] = []
     for index, client in enumerate(_clients_of(experiment)):
-        if isinstance(client, ResolvedLoad) or client.type in _REQUEST_PROBE_TYPES:
+        if isinstance(client, ResolvedLoad) or client.sends_requests:
             is_shown = selector is None
         else:
             is_shown = selector is not None and observed_selector(client) == selector and not indexes

@@ -32,7 +32,7 @@ from raftchaos.measurements.operation_view import OperationView
 from raftchaos.measurements.operations import Operation, merge_operations, sort_by_requests
 from raftchaos.measurements.probe_failure_text import describe_failure
 from raftchaos.measurements.probe_failures import ProbeFailure
-from raftchaos.probes.catalog import prometheus, traffic
+from raftchaos.probes.catalog.base import SampleKind
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.verdicts.evaluation.traffic import TrafficProbe
@@ -355,7 +355,7 @@ def _record_probe(
 ) -> RecordedProbe:
     totals_by_span: dict[int, tuple[_Counts, int]] = {}
     failures: list[tuple[int, ProbeFailure]] = []
-    is_traffic_probe = probe.type == traffic.PROBE.type
+    is_traffic_probe = probe.counts_traffic
     delay_ms = TRAFFIC_SAMPLE_DELAY_MS if is_traffic_probe else 0
     for sample in samples:
         index = spans.index_of(sample.at_ms - delay_ms)
@@ -506,7 +506,7 @@ def merge_probes(
     for index, probe in enumerate(task.orchestration.steady_state):
         by_node = {record.node: record.probes[index] for record in records if index < len(record.probes)}
         reported = _merge_probe(spans, probe, by_node)
-        if probe.type == prometheus.PROBE.type and (summary := summaries.get(probe.name)):
+        if probe.traits.samples is SampleKind.METRIC and (summary := summaries.get(probe.name)):
             # The nodes record every check, but most of them repeat a sample. The leader has counted each sample once.
             reported = replace(reported, total=summary.total, failed=summary.failed)
         reported_probes.append(reported)
@@ -557,7 +557,7 @@ def _merge_probe(spans: SpanGrid, probe: ResolvedProbe, by_node: dict[str, Recor
 
 
 def _span_state(probe: ResolvedProbe, counts: _Counts, unknown_count: int, seconds: float) -> ProbeState | None:
-    if probe.type == traffic.PROBE.type:
+    if probe.counts_traffic:
         if not any(total for total, _ in counts):
             return None
         return ProbeState.OK if _meets_expectations(TrafficProbe.of(probe), counts, seconds) else ProbeState.BAD

@@ -15,7 +15,6 @@ from collections.abc import Collection, Iterator
 
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.spec.registry import traits_of
-from raftchaos.probes.catalog import PROBES, probe_type
 from raftchaos.probes.catalog.base import find_hosts
 
 
@@ -50,8 +49,7 @@ def _addressed_namespaces(experiment: ResolvedOrchestration) -> Iterator[str]:
     hosts: list[str] = []
     for probe in experiment.steady_state:
         yield str(probe.parameters.get("namespace", ""))
-        if probe.type in PROBES:
-            hosts += find_hosts(probe_type(probe.type).parameters, probe.parameters)
+        hosts += find_hosts(probe.traits.parameters, probe.parameters)
     for load in experiment.load:
         hosts += find_hosts(type(load.parameters), load.parameters.to_document())
     for host in hosts:

@@ -36,7 +36,6 @@ from raftchaos.faults.catalog import HOST_FAULTS
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.measurements.probe_failures import is_slowness
-from raftchaos.probes.catalog import traffic
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from raftchaos.verdicts.evaluation.probe_series import ProbeSeries
 from raftchaos.verdicts.evaluation.samples import HostLoad
@@ -227,7 +226,7 @@ def _faults_of(task: Task, runs: Iterable[Run]) -> list[ResolvedFault]:
 
 def _timeout_ms(task: Task, probe: ResolvedProbe) -> float:
     """Return the timeout of the requests that a probe evaluates. That of a proxy's clients is unknown, so infinite."""
-    if probe.type != traffic.PROBE.type:
+    if not probe.counts_traffic:
         return 1000 * probe.timeout_seconds
     loads = (load for load in task.orchestration.load if load.name == probe.parameters.get("load"))
     return next((1000 * load.parameters.timeout_seconds for load in loads), inf)
@@ -240,7 +239,7 @@ def _latency_limit_ms(probe: ResolvedProbe) -> float:
 
 
 def _timing(measurement: Measurement, probe: ResolvedProbe, timeout_ms: float) -> _Timing:
-    if probe.type != traffic.PROBE.type:
+    if not probe.counts_traffic:
         return _Timing(
             measurement.bad if is_slowness(measurement.failure) else 0, measurement.end_ms - measurement.begin_ms
         )

@@ -247,7 +247,7 @@ class ServiceSeries(ProbeSeries):
             recovery_ms=int(1000 * orchestration.recovery_timeout_seconds),
             tolerated_outage_ms=1000 * self.probe.max_outage_seconds if ProbePhase.CHAOS in self.probe.during else None,
             has_checks_under_faults=any(
-                probe.judges_fault_windows and probe.type != "health" for probe in orchestration.steady_state
+                probe.judges_fault_windows and not probe.traits.is_safeguard for probe in orchestration.steady_state
             ),
             keeps_received_sizes=not orchestration.redirects,
             keeps_sent_sizes=not (orchestration.redirects and Consent.DISABLE_TLS in orchestration.consents),

@@ -13,6 +13,7 @@ from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state.redirects import RedirectState
 from raftchaos.cluster.state.runs import Run
 from raftchaos.common.runs import REDIRECT_ITERATION, RunId, RunStatus
+from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.reasons.execution import (
     DependencyNotUsed,
@@ -23,9 +24,12 @@ from raftchaos.experiments.reasons.execution import (
 )
 from raftchaos.experiments.validation.loader import parse_submission
 from raftchaos.measurements.call_log import CallLog, CallSlot, RequestPeriod
+from raftchaos.probes.catalog.base import EvidenceSource, PolledExpected, ProbeType
+from raftchaos.probes.spec.resolved import ResolvedProbe
 from raftchaos.verdicts.evaluation.reach import ReachEvaluator, ReachResult
 from raftchaos.verdicts.evaluation.samples import CallTimings
 from tests.support.core.state_machine_driver import StateMachineDriver
+from tests.support.probe_types import register_probe
 
 FIRST_REQUEST_MS = 100_000
 FAULT_MS = 107_500
@@ -96,6 +100,19 @@ def test_a_request_without_calls_is_named_without_its_query() -> None:
     assert (calls.use, calls.calls_per_request) == (DependencyUse.UNUSED, 0)
     assert calls.background_calls_per_second == pytest.approx(0.33, abs=0.05)
     assert reach == DependencyNotUsed("reset_peer", "one", NameSample(("db",), 1), NameSample(("GET /issues",), 1))
+
+
+def test_a_new_type_of_request_probe_cannot_pass_if_no_fault_reached_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    declaration = ProbeType("greeting", EvidenceSource.REQUEST, SpecModel, PolledExpected, "it greets", {})
+    register_probe(monkeypatch, declaration)
+    experiment = Experiment()
+    orchestration = replace(experiment.task.orchestration, steady_state=(ResolvedProbe("mail", "greeting", {}, {}),))
+    experiment.task = replace(experiment.task, orchestration=orchestration)
+    experiment.evaluator = ReachEvaluator(orchestration)
+    experiment.report_requests()
+    experiment.report_calls(POLLS_MS)
+    expected = DependencyNotUsed("reset_peer", "one", NameSample(("db",), 1), NameSample(("'mail'",), 1))
+    assert experiment.evaluate().reach == expected
 
 
 @pytest.mark.parametrize("clock_lag_ms", [0, 40, -300])
