@@ -8,8 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.engine.delay_queue import BufferBudget
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.address_rewrite import AddressRewriter
@@ -17,6 +16,7 @@ from raftchaos.proxy.protocols.kafka import messages as kafka
 from raftchaos.proxy.protocols.kafka.address_rewrite import KafkaAddressRewriter
 from raftchaos.proxy.protocols.kafka.codec import FieldValues, encode_fields
 from raftchaos.proxy.protocols.redis.address_rewrite import RedisAddressRewriter
+from raftchaos.proxy.toxics.delay_queue import BufferBudget
 
 _REPETITIONS = 5000
 _OFFSETS = {"end": 9, "stable": 9, "start": 0}

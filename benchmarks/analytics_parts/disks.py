@@ -21,7 +21,7 @@ from scipy.signal import lfilter
 
 from benchmarks.analytics_parts.operations import read_series
 from benchmarks.report import machine, show, table
-from raftchaos.analytics.analyst.protocol import HISTORY_STEP, ObjectiveReadings
+from raftchaos.analytics.objectives.messages import HISTORY_STEP, ObjectiveReadings
 from raftchaos.analytics.results.views import Insight
 from raftchaos.analytics.series import Floats
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource

@@ -29,10 +29,10 @@ from unittest.mock import patch
 import numpy as np
 
 from benchmarks.report import machine, show, table
-from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, HISTORY_STEP, ObjectiveReadings
 from raftchaos.analytics.forecasts.depletion import CALIBRATION, Calibration, TimeLeft, estimate_time_left
 from raftchaos.analytics.forecasts.long_range import LongRangeFit, fit_long_range
 from raftchaos.analytics.insights.time_to_limit import WARNING_SECONDS
+from raftchaos.analytics.objectives.messages import HISTORY_SECONDS, HISTORY_STEP, ObjectiveReadings
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.probes.metrics.queries import PackedSeries
 from tests.support.analytics.objectives import NOW, SimulatedObjectives, fit, objective

@@ -14,8 +14,8 @@ from numpy.typing import NDArray
 from scipy.signal import lfilter
 
 from benchmarks.report import machine, show, table
+from raftchaos.analytics.regression.significance import least_squares, mann_kendall
 from raftchaos.analytics.series import Series
-from raftchaos.analytics.trends.significance import least_squares, mann_kendall
 from raftchaos.analytics.trends.trend import MIN_EFFECTIVE_SIZE, find_trend
 
 LENGTHS = {60: 1.0, 300: 1.0, 1_440: 0.4}

@@ -224,7 +224,7 @@ def apply(file: Path, group: str | None, no_check: bool, peers: str, output: str
     Example:
       raftchaos objective apply objectives.yaml --group shop
     """
-    from raftchaos.analytics.spec.objective_file import read_objectives
+    from raftchaos.analytics.objective_file import read_objectives
     from raftchaos.common.system.files import read_text
 
     objectives = read_objectives(read_text(file), str(file))
@@ -287,8 +287,8 @@ def _read_catalog(file: Path | None, limits: tuple[str, ...], skip: tuple[str, .
     """Return the user's catalog, to which the options add."""
     from msgspec.structs import replace
 
+    from raftchaos.analytics.objective_file import read_model
     from raftchaos.analytics.resources.catalog import Catalog
-    from raftchaos.analytics.spec.objective_file import read_model
     from raftchaos.common.system.files import read_text
 
     catalog = Catalog() if file is None else read_model(Catalog, read_text(file), str(file))
@@ -314,7 +314,7 @@ def _discover_without_peer(server: PrometheusSource, catalog: Catalog, name_pref
 
 def _validate_options(objective: Objective) -> None:
     """Raise UsageError for an invalid objective. The error quotes no value, since one may be a credential."""
-    from raftchaos.analytics.spec.objective_file import validate_objectives
+    from raftchaos.analytics.objective_file import validate_objectives
 
     try:
         validate_objectives([objective], "options")

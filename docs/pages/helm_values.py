@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
+from raftchaos.analytics.objective_file import ObjectiveFile
 from raftchaos.analytics.resources.catalog import DiscoveryFile
-from raftchaos.analytics.spec.objective_file import ObjectiveFile
 from raftchaos.common.schema.json_schema import schema_of
 from raftchaos.probes.catalog.base import SecretReference
 

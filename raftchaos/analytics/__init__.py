@@ -4,23 +4,27 @@ A *recording* holds event counts, latency histograms and host metrics in time bu
 names something that can be read from it, such as `latency_p95`. Reading it yields a *series*: values at equal steps of
 time, with NaN for gaps. Each value is called a *reading*.
 
-- `series` defines the `Series` type, which the other modules exchange.
-- `recording` stores events and answers queries for series.
-- `anomalies` has online detectors that emit *signals*, and groups the signals into *incidents*.
-- `incident_detector` runs those detectors on each completed minute of a recording.
-- `trends` tests for trends and finds change points, allowing for autocorrelation.
-- `forecasts` decomposes a series with STL and forecasts it with ARIMA.
-- `history` reads a metric without the injected faults, and `analyses` decomposes and forecasts it.
-- `external` analyzes readings from a file or from Prometheus.
-- `insights` compares forecasts with limits, and recommends what to do.
-- `objectives` does the same for the series of the PromQL queries that are assigned to a peer.
-- `resources` finds the exhaustible resources in a Prometheus, and turns them into objectives.
-- `impact` estimates the impact of an experiment, with confidence intervals.
-- `moved` finds the series of a Prometheus that moved during an experiment.
-- `engine` is the facade that offers all of these analyses for one recording.
+The layers, from the top. Each imports only from those below it:
+
 - `analyst` runs the engine in a child process of the peer, the *analyst*.
+- `objectives` assesses the series of the PromQL queries that are assigned to a peer.
+- `engine` is the facade that offers all analyses for one recording.
+- `external` analyzes readings from a file or from Prometheus.
+- `incident_detector` runs the detectors of anomalies on each completed minute of a recording.
+- `insights` compares forecasts with limits, and recommends what to do.
+- `history` reads a metric without the injected faults, and `analyses` decomposes and forecasts it.
+- `anomalies` has online detectors that emit *signals*, and groups the signals into *incidents*.
+- `impact` estimates the impact of an experiment, with confidence intervals.
+- `trends` tests for trends and finds change points.
+- `forecasts` decomposes a series with STL and forecasts it with ARIMA.
+- `regression` fits and tests lines, allowing for autocorrelation.
+- `recording` stores events and answers queries for series.
 - `health` computes the health score of a node or service.
-- `spec` defines objectives, and `results` holds what the analyses return.
+- `moved` finds the series of a Prometheus that moved during an experiment.
+- `resources` finds the exhaustible resources in a Prometheus, and turns them into objectives.
+- `objective_file` reads and validates objectives as users write them.
+- `results` holds what the analyses return, and `spec` defines objectives.
+- `series` defines the `Series` type, which the other modules exchange, and `lifetimes` recognizes a relabeled one.
 
 The statistical code reads no clock, does no I/O, and draws
 random numbers only from a given seed. DESIGN.md explains the choice of methods.

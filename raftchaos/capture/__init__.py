@@ -28,5 +28,6 @@ In both:
 - `messages` defines what the two sides send each other, and `unavailable` why capture may be impossible.
 - `addresses` converts socket addresses, and `listeners` looks up listening sockets.
 
-The package `compose` captures a service of a Docker Compose project instead.
+The package `compose` captures a service of a Docker Compose project instead. It lies above the modules here, none of
+which imports it.
 """

@@ -14,7 +14,7 @@ from raftchaos.capture.traffic import TrafficKind
 from raftchaos.common.network.address import is_host
 from raftchaos.common.network.forward_proxy import HEAD_END
 from raftchaos.proxy.protocols.http_calls import SAFE_METHODS
-from raftchaos.proxy.tls.sni import parse_server_name
+from raftchaos.proxy.wire.client_hello import parse_server_name
 
 _MAX_HEAD_BYTES: Final = 64 * 1024
 """More than common servers accept."""

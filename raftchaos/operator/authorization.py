@@ -25,14 +25,14 @@ from msgspec.structs import replace
 from raftchaos.common import limits
 from raftchaos.common.errors import Refused
 from raftchaos.common.hints import RunCommand
-from raftchaos.common.identity.impersonation import MAX_GROUPS, Impersonation
-from raftchaos.common.network.kubernetes import (
+from raftchaos.common.identity.access_review import (
     ACCESS_REVIEWS_PATH,
-    Json,
     build_access_review,
     describe_denial,
     is_allowed,
 )
+from raftchaos.common.identity.impersonation import MAX_GROUPS, Impersonation
+from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.records.record import Count, Record, from_plain, to_plain
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.validation import analyze_experiment

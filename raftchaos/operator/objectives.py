@@ -11,10 +11,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from raftchaos.analytics.objective_file import read_model, read_objectives
 from raftchaos.analytics.resources.catalog import DiscoveryFile
 from raftchaos.analytics.results.resources import Discovery, ResourceOutcome
 from raftchaos.analytics.spec.objective import Objective
-from raftchaos.analytics.spec.objective_file import read_model, read_objectives
 from raftchaos.client.api_client import Client
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.system.clock import Clock

@@ -13,7 +13,7 @@ commands.
 **Protocol filter** (`raftchaos.proxy.protocols.base`). The part of an engine that parses one protocol, such as HTTP/2
 or Redis, so that a fault can act on whole messages. The term comes from Envoy.
 
-**Fault** and **toxic** (`raftchaos.proxy.engine.toxic`). A fault is a failure, such as latency, that is injected
+**Fault** and **toxic** (`raftchaos.proxy.toxics.toxic`). A fault is a failure, such as latency, that is injected
 into a proxy. A toxic is the state and behavior of one fault on one connection. The engine calls the toxic's hooks,
 which delay, change, answer or drop traffic. The term "toxic" comes from toxiproxy.
 
@@ -24,12 +24,19 @@ any fault can be limited to one of them and a scan can record them.
 keeps extending the lease through the control socket. When the lease expires, the data plane reverts the faults by
 itself and continues to relay traffic.
 
-The subpackages:
+The layers, from the top. Each imports only from those below it:
 
-- `catalog` declares the fault types, `spec` holds what is asked for, and `results` what came out. They do no I/O.
-- `control` has the control socket and the supervision, and `runtime` the sockets and timers.
-- `engine`, `protocols` and `calls` process a connection, and `tls` handles its encryption.
-- `faults` implements the fault types, and `measurement` counts the traffic and what they did to it.
+- `control` has the control socket, and the supervision of the process.
+- `runtime` has the sockets and timers, and `tls` the handshakes on those sockets.
+- `engine` is the state machine of a connection.
+- `faults` implements the fault types.
+- `protocols` has the protocol filters.
+- `toxics` defines the hooks that faults implement and filters call, and the pipeline that delays bytes.
+- `measurement` counts the traffic, and what faults did to it.
+- `calls` describes and selects calls.
+- `wire` parses HTTP, WebSocket frames and the TLS ClientHello.
+- `commands` defines the two directions of a connection, and what an engine may ask of its sockets.
+- `catalog` declares the fault types, `spec` holds what is asked for, and `results` what came out.
 
 DESIGN.md gives the reasons for the design.
 

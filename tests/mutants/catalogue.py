@@ -1364,7 +1364,7 @@ MUTANTS = (
     ),
     Mutant(
         "messages with ambiguous framing are not parsed",
-        "proxy.protocols.http1.parser:_parse_framing",
+        "proxy.wire.http1:_parse_framing",
         "_POSSIBLE_FRAMING_FIELD",
         "unit/proxy/test_transparency.py",
     ),

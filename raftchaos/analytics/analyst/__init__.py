@@ -12,9 +12,10 @@ runs in the main process. The two processes exchange framed messages over a sock
 - An analyst without work is *paused*: it hands its state and its *cached insights* to the main process,
   and exits. The next process continues from there.
 
-`protocol` defines these messages. `supervisor` is the main process's side: it takes the readings, runs the analyst
-when it is needed, and replaces one that exits or makes no `progress`. `backlog` keeps the observations until the
-analyst has saved them. `saved_warnings` carries the warnings over a restart. None of them imports numpy.
+`protocol` defines these messages, together with `raftchaos.analytics.objectives.messages`. `supervisor` is the main
+process's side: it takes the readings, runs the analyst when it is needed, and replaces one that exits or makes no
+`progress`. `backlog` keeps the observations until the analyst has saved them. `saved_warnings` carries the warnings
+over a restart. None of them imports numpy.
 
 In the analyst, `__main__` lowers the priority of the process, `loop` reads the socket and runs the timers, and
 `service` handles the messages. `insight_updater` schedules the forecasts.

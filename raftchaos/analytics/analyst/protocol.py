@@ -13,23 +13,18 @@ from typing import Any, Final
 from msgspec import field
 
 from raftchaos.analytics.insights.cached_insight import CachedInsight
-from raftchaos.analytics.lifetimes import Lifetime
+from raftchaos.analytics.objectives.messages import (
+    ObjectiveReadings,
+    ObjectiveReport,
+)
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.analyst_report import AnalystReport
-from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.recorded_metrics import file_system_readings
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.common.records.record import Record
-from raftchaos.probes.metrics.queries import PackedSeries
 
 HOST_READING_INTERVAL_SECONDS: Final = 10.0
 """The main process reads the host's resource usage this often."""
-HISTORY_STEP: Final = 300
-"""The seconds between two readings in the history of an objective."""
-HISTORY_SECONDS: Final = 15 * 86_400
-"""The length of that history. It shows a weekly season twice, and is what Prometheus keeps by default."""
-RECENT_STEPS: Final = 360
-"""This many of an objective's newest readings are also kept at a shorter step."""
 
 
 class TrafficUpdate(Record, frozen=True, tag=True):
@@ -125,27 +120,6 @@ class ObjectivesUpdate(Record, frozen=True, tag=True):
     objectives: tuple[Objective, ...]
 
 
-class ObjectiveReadings(Record, frozen=True, tag=True):
-    """The result of an objective's query for a range of time. Ranges may overlap, and come in any order."""
-
-    objective: str
-    start: int
-    """The time of the first reading, in seconds since the epoch. It is a multiple of `step`."""
-    step: int
-    """`HISTORY_STEP` or, for recent readings, a divisor of it."""
-    series: tuple[PackedSeries, ...]
-    window_seconds: float = 0.0
-    """How far the query looks back, and so for how long a fault shows in its readings after it has ended."""
-    completes_history: bool = False
-    """Whether the whole history has now been sent, so that models can be fitted."""
-    idle_series: tuple[dict[str, str], ...] = ()
-    """The labels of the series that exist at present but are NaN, as a ratio is without traffic."""
-    infinite_series: tuple[dict[str, str], ...] = ()
-    """The labels of the series that are infinite at present, as a share of no limit is."""
-    ended_series: tuple[Lifetime, ...] = ()
-    """With `completes_history`, the series of the history that were not sent, because they have ended."""
-
-
 class ClusterFaults(Record, frozen=True, tag=True):
     """The active and past faults of all nodes, any of which may affect an objective."""
 
@@ -160,14 +134,6 @@ class Delivery(Record, frozen=True, tag=True):
 
     query_id: int
     content: ObjectiveInput
-
-
-class ObjectiveReport(Record, frozen=True, tag=True):
-    """The new results of an objective."""
-
-    name: str
-    analysis: ObjectiveAnalysis | None
-    """The results, or None if the objective is no longer assigned to this peer."""
 
 
 class Query(Record, frozen=True, tag=True):

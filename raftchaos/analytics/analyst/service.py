@@ -26,8 +26,6 @@ from raftchaos.analytics.analyst.protocol import (
     Delivery,
     FaultUpdate,
     FromMain,
-    ObjectiveReadings,
-    ObjectiveReport,
     ObjectivesUpdate,
     Observation,
     Observations,
@@ -45,6 +43,7 @@ from raftchaos.analytics.analyst.statistics_process import Job, ModelFitter, Sta
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.insights.wording import worded_for
 from raftchaos.analytics.objectives.assigned import AssignedObjectives
+from raftchaos.analytics.objectives.messages import ObjectiveReadings, ObjectiveReport
 from raftchaos.analytics.objectives.queries import ObjectiveQueries
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.results.analyst_report import AnalystReport, ProxyLatency

@@ -29,7 +29,6 @@ from raftchaos.analytics.analyst.protocol import (
     FromMain,
     HostReading,
     ObjectiveInput,
-    ObjectiveReport,
     Observation,
     Pause,
     PauseReply,
@@ -41,6 +40,7 @@ from raftchaos.analytics.analyst.protocol import (
 )
 from raftchaos.analytics.analyst.saved_warnings import load_warnings
 from raftchaos.analytics.insights.cached_insight import Reading, carried_forward, latest_components, needs_assessment
+from raftchaos.analytics.objectives.messages import ObjectiveReport
 from raftchaos.analytics.recording.file_systems import FileSystemSampler
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import AnalystReport

@@ -20,8 +20,8 @@ import numpy as np
 import numpy.typing as npt
 
 from raftchaos.analytics.forecasts.seasonality import interpolated
+from raftchaos.analytics.regression.significance import drift_test, least_squares
 from raftchaos.analytics.series import Floats
-from raftchaos.analytics.trends.significance import drift_test, least_squares
 
 FEW_READINGS: Final = 20
 """Fewer readings, as after a structural break, say too little about their autocorrelation or their best scale."""

@@ -23,8 +23,8 @@ from raftchaos.analytics.forecasts.preparation import (
 )
 from raftchaos.analytics.forecasts.seasonality import PERIOD_TOLERANCE, by_cycle, classical_decomposition, interpolated
 from raftchaos.analytics.forecasts.wording import duration, reading_count
+from raftchaos.analytics.regression.regime import downsample, find_regime
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.analytics.trends.regime import downsample, find_regime
 from raftchaos.common.errors import UsageError
 
 _INNER_ITERATIONS: Final = 2  # enough for convergence (Cleveland et al. 1990, section 3.3)

@@ -14,8 +14,8 @@ import numpy.typing as npt
 
 from raftchaos.analytics.forecasts.outliers import SUSTAINED_READINGS, level_shifts
 from raftchaos.analytics.forecasts.seasonality import detrended
+from raftchaos.analytics.regression.autocorrelation import estimate_autocorrelation, whiten
 from raftchaos.analytics.series import Floats, Mask
-from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation, whiten
 
 MAX_READINGS: Final = 1_000
 """A regime has at most this many readings. More would slow down a fit without improving the estimates."""

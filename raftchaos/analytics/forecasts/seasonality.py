@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from raftchaos.analytics.regression.autocorrelation import estimate_autocorrelation, whiten
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation, whiten
 
 MAX_BINS: Final = 48
 """The F test averages each cycle of a longer period into this many bins: one per half hour for a day."""

@@ -15,10 +15,10 @@ import numpy as np
 from raftchaos.analytics.forecasts.results import widened_to_resolution
 from raftchaos.analytics.insights.metric_model import MetricModel
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline
+from raftchaos.analytics.regression.regime import Regime, find_regime
+from raftchaos.analytics.regression.segmentation import Estimate
 from raftchaos.analytics.results.views import ForecastPoint
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.analytics.trends.regime import Regime, find_regime
-from raftchaos.analytics.trends.segmentation import Estimate
 
 _MIN_MOVING_SECONDS: Final = 180  # A briefer slope is more likely the flank of a spike, or a burst of errors.
 _MAX_CONTINUATION_RATIO: Final = 3.0  # A change is continued for at most this many times as long as it has lasted.

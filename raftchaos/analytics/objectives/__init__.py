@@ -3,6 +3,7 @@
 Each series is a metric named `OBJECTIVE{label="value"}`, and is fitted and assessed by the package `insights` like any
 other. Nothing here is saved, because Prometheus keeps the history.
 
+- `messages` defines the readings that the main process delivers, and the results that it gets back.
 - `readings` stores the readings of a series at two resolutions, and removes the periods of faults.
 - `objective_series` gives one series its readings, limits and anomalies.
 - `countdown` is the variant for the days until a date, which needs no model.

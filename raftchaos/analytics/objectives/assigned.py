@@ -9,11 +9,11 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.analyst.protocol import HISTORY_STEP, ObjectiveReadings, ObjectiveReport
 from raftchaos.analytics.insights.assessment import worst_first
 from raftchaos.analytics.insights.tracker import InsightTracker
 from raftchaos.analytics.lifetimes import Lifetime
 from raftchaos.analytics.objectives.countdown import CountdownSeries
+from raftchaos.analytics.objectives.messages import HISTORY_STEP, ObjectiveReadings, ObjectiveReport
 from raftchaos.analytics.objectives.objective_series import ObjectiveSeries, QueryState
 from raftchaos.analytics.objectives.readings import FaultPeriods, Readings
 from raftchaos.analytics.recording.faults import KnownFault

@@ -9,10 +9,10 @@ from typing import Final
 import numpy as np
 from msgspec.structs import replace
 
-from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, HISTORY_STEP, RECENT_STEPS
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.history import recent_part
 from raftchaos.analytics.lifetimes import Lifetime
+from raftchaos.analytics.objectives.messages import HISTORY_SECONDS, HISTORY_STEP, RECENT_STEPS
 from raftchaos.analytics.recording.faults import AFTER_FAULT_SECONDS, KnownFault
 from raftchaos.analytics.series import MAX_MAGNITUDE, Floats, Series
 

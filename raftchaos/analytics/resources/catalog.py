@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, field
 
-from raftchaos.analytics.spec.objective_file import PrometheusAccess, read_model
+from raftchaos.analytics.objective_file import PrometheusAccess, read_model
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.base import Constraint, SpecModel
 from raftchaos.common.schema.values import Name

@@ -18,14 +18,10 @@ from raftchaos.analytics.forecasts.cleanups import find_cleanups, without_cleanu
 from raftchaos.analytics.forecasts.outliers import find_outliers
 from raftchaos.analytics.forecasts.preparation import MIN_READINGS, PreparedSeries, prepare
 from raftchaos.analytics.forecasts.seasonality import seasonal_means
-from raftchaos.analytics.results.views import ChangePoint, Trend, TrendDirection
-from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Mask, Series, closest_reading
-from raftchaos.analytics.trends import wording
-from raftchaos.analytics.trends.autocorrelation import Autocorrelation
-from raftchaos.analytics.trends.regime import Regime, downsample, find_regime
-from raftchaos.analytics.trends.seasons import without_season
-from raftchaos.analytics.trends.segmentation import Break, BreakKind, SegmentedLine
-from raftchaos.analytics.trends.significance import (
+from raftchaos.analytics.regression.autocorrelation import Autocorrelation
+from raftchaos.analytics.regression.regime import Regime, downsample, find_regime
+from raftchaos.analytics.regression.segmentation import Break, BreakKind, SegmentedLine
+from raftchaos.analytics.regression.significance import (
     SlopeTest,
     drift_test,
     least_squares,
@@ -33,6 +29,10 @@ from raftchaos.analytics.trends.significance import (
     random_walk_p_value,
     regime_test,
 )
+from raftchaos.analytics.results.views import ChangePoint, Trend, TrendDirection
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Mask, Series, closest_reading
+from raftchaos.analytics.trends import wording
+from raftchaos.analytics.trends.seasons import without_season
 
 MIN_EFFECTIVE_SIZE = 8.0
 """The minimum effective sample size. Below it, the tests exceed their nominal false positive rate."""

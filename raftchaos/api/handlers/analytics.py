@@ -11,8 +11,8 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS
 from raftchaos.analytics.insights.wording import worded_for
+from raftchaos.analytics.objectives.messages import HISTORY_SECONDS
 from raftchaos.analytics.results.recorded_metrics import base_name
 from raftchaos.analytics.results.views import Anomalies, HealthResponse, Insights
 from raftchaos.api.context import Context, compute_view, json_response, read_state

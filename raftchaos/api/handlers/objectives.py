@@ -9,10 +9,10 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import replace
 
+from raftchaos.analytics.objective_file import validate_objectives
 from raftchaos.analytics.resources.catalog import Catalog, select_entries
 from raftchaos.analytics.results.collection import QueryCheck, QueryProblem, QueryProblemKind
 from raftchaos.analytics.spec.objective import PrometheusSource
-from raftchaos.analytics.spec.objective_file import validate_objectives
 from raftchaos.api.context import Context, await_write, json_response, read_state
 from raftchaos.api.handlers.mutations import DOCUMENT_SOURCE
 from raftchaos.api.requests import parse_body

@@ -14,6 +14,7 @@ no access to the cluster's state. `DESIGN.md` explains the security model.
 - `unix_socket` locates the API sockets of local peers, and `local_data_dirs` their data directories.
 - `usage_lock` counts the users of a temporary peer, and tracks the owners of its tasks.
 - `callers` identifies who sent a command, `roles` what they may do, and `impersonation` on whose behalf they act.
+- `access_review` asks Kubernetes whether such a user may run experiments in a namespace.
 - `service_accounts` reads the credentials with which a pod in Kubernetes authenticates.
 - `address_book` stores how to reach the other members.
 """

@@ -6,5 +6,6 @@
 - `kubernetes` and `container_engine` call the APIs of Kubernetes and of Docker or Podman.
 - `nat` has the rules that divert outbound connections, and `netlink_codec` the messages of the kernel's netlink.
 - `moved_addresses` has the addresses that a fault gives to a dependency, which the `service` probe must recognize.
+- `tcp_reset` has the socket option that aborts a connection.
 - `sse` encodes and decodes server-sent events.
 """

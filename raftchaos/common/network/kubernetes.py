@@ -13,15 +13,12 @@ import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
 
 from raftchaos._version import VERSION
 from raftchaos.common.errors import ApiServerFailed, UsageError
 from raftchaos.common.network.blocking_http import HttpEndpoint, fetch
-
-if TYPE_CHECKING:
-    from raftchaos.common.identity.impersonation import Impersonation
 
 SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 """The directory with a pod's credentials: `token`, which Kubernetes rotates, and `ca.crt`."""
@@ -32,8 +29,6 @@ CONSENT_ANNOTATION: Final = "raftchaos.io/chaos"
 """The annotation that opts a namespace, a pod or a node in to faults. Its value must be `enabled`."""
 STATIC_POD_ANNOTATION: Final = "kubernetes.io/config.hash"
 """The annotation that holds the ID by which the node knows a static pod. This ID differs from the pod's UID."""
-ACCESS_REVIEWS_PATH: Final = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
-"""The path of the SubjectAccessReview API, which checks a user's permissions."""
 FIELD_MANAGER: Final = "raftchaos"
 """The name under which Kubernetes records the fields that raftchaos has written, and reports conflicts over them."""
 
@@ -127,38 +122,6 @@ def kubelet_uid(pod: Json) -> str:
             return str((metadata.get("annotations") or {}).get(STATIC_POD_ANNOTATION, metadata["uid"]))
         case _:
             return str(metadata["uid"])
-
-
-def build_access_review(impersonation: Impersonation, namespace: str) -> Json:
-    """Build a SubjectAccessReview that checks whether a user may create ChaosOrchestrations in a namespace.
-
-    A ChaosOrchestration is the resource that describes an experiment. An empty `namespace` stands for all namespaces. A
-    user needs the permission in all namespaces to inject faults into a Kubernetes node.
-    """
-    attributes = {"verb": "create", "group": "raftchaos.io", "resource": "chaosorchestrations", "namespace": namespace}
-    user = {
-        "user": impersonation.user,
-        "uid": impersonation.uid,
-        "groups": list(impersonation.groups),
-        "extra": dict(impersonation.extra),
-    }
-    return {
-        "apiVersion": "authorization.k8s.io/v1",
-        "kind": "SubjectAccessReview",
-        "spec": {**user, "resourceAttributes": attributes},
-    }
-
-
-def is_allowed(review: Json) -> bool:
-    """Return whether the response to a SubjectAccessReview grants the permission."""
-    status = review.get("status")
-    return isinstance(status, dict) and status.get("allowed") is True
-
-
-def describe_denial(user: str, namespace: str) -> str:
-    """Return the message for a user who failed the access review."""
-    scope = f"the namespace {namespace}" if namespace else "all namespaces, as faults on a node require"
-    return f"{user} may not create ChaosOrchestrations in {scope}"
 
 
 def error_from_response(status: int, data: bytes) -> ApiServerFailed:

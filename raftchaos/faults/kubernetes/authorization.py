@@ -18,18 +18,20 @@ from urllib.parse import urlencode
 
 from raftchaos.common.errors import NotFound, Refused, UsageError
 from raftchaos.common.hints import RunCommand
+from raftchaos.common.identity.access_review import (
+    ACCESS_REVIEWS_PATH,
+    build_access_review,
+    describe_denial,
+    is_allowed,
+)
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.network.kubernetes import (
-    ACCESS_REVIEWS_PATH,
     CONSENT_ANNOTATION,
     STATIC_POD_ANNOTATION,
     Json,
     Kubernetes,
-    build_access_review,
     consent_annotation,
-    describe_denial,
     in_cluster_url,
-    is_allowed,
 )
 from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.common.schema.names import FORBIDDEN_NAMESPACE, SYSTEM_NAMESPACES

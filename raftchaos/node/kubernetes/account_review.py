@@ -16,10 +16,11 @@ from urllib.parse import urlencode
 from raftchaos.client.messages.cluster import JoinBody
 from raftchaos.common import limits
 from raftchaos.common.errors import ApiServerFailed, Busy, Forbidden, Unauthenticated
+from raftchaos.common.identity.access_review import ACCESS_REVIEWS_PATH, is_allowed
 from raftchaos.common.identity.callers import SERVICE_ACCOUNT, Caller
 from raftchaos.common.identity.roles import Role
 from raftchaos.common.identity.service_accounts import AUDIENCE, NAMESPACE
-from raftchaos.common.network.kubernetes import ACCESS_REVIEWS_PATH, Json, Kubernetes, is_allowed
+from raftchaos.common.network.kubernetes import Json, Kubernetes
 from raftchaos.common.system.clock import Clock
 
 PERMISSION_GROUP: Final = "access.raftchaos.io"

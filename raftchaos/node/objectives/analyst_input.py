@@ -6,8 +6,9 @@ import asyncio
 import logging
 from typing import Final
 
-from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, ClusterFaults, ObjectiveReadings, ObjectivesUpdate
+from raftchaos.analytics.analyst.protocol import ClusterFaults, ObjectivesUpdate
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
+from raftchaos.analytics.objectives.messages import HISTORY_SECONDS, ObjectiveReadings
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.cluster.state.cluster_state import ClusterState

@@ -11,8 +11,8 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, HISTORY_STEP
 from raftchaos.analytics.lifetimes import find_changed_labels
+from raftchaos.analytics.objectives.messages import HISTORY_SECONDS, HISTORY_STEP
 from raftchaos.analytics.results.collection import QueryCheck, QueryFindings, QueryProblem
 from raftchaos.analytics.results.objectives import left_out_series
 from raftchaos.analytics.results.resources import SeriesValue

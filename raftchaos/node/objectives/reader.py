@@ -11,8 +11,8 @@ import math
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
-from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS, HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
 from raftchaos.analytics.lifetimes import Lifetime, lifetime_in
+from raftchaos.analytics.objectives.messages import HISTORY_SECONDS, HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus, QueryProblem, QueryProblemKind
 from raftchaos.common import limits
 from raftchaos.node.objectives import problems

@@ -4,10 +4,10 @@ A *call* is one request together with its reply, in any protocol. Protocol filte
 independent of the protocol. Calls are reported only while a fault on the connection selects or records them.
 
 - `call` defines the description that a filter supplies, and the state of a call in progress.
-- `tracker` is the interface for filters. Its docstring says what a new protocol has to do.
 - `selector` implements the parameter `call`.
-- `toxic` limits a fault that acts on bytes, such as `latency`, to the bytes of the selected calls.
 - `writes` describes what a write changes, and classifies its values.
 - `destinations` says where a mail, a message or an HTTP call goes.
 - `value_search` tells a scan which calls carry a request's data.
+
+Filters report calls to `raftchaos.proxy.toxics.call_tracker`, whose docstring says what a new protocol has to do.
 """

@@ -10,9 +10,9 @@ from typing import Any, Final, NamedTuple, Protocol
 from raftchaos.proxy.calls.destinations import is_message_body, recipient_in_body
 from raftchaos.proxy.calls.value_search import ValueSearch
 from raftchaos.proxy.calls.writes import Access, Write
-from raftchaos.proxy.engine.commands import DOWNSTREAM
-from raftchaos.proxy.protocols.http1.parser import RequestHead
+from raftchaos.proxy.commands import DOWNSTREAM
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol, ConstraintViolation, DatabaseLogin
+from raftchaos.proxy.wire.http1 import RequestHead
 
 _CONTENT_HASH_BYTES: Final = 16
 _NO_ACCESS: Final = Access()

@@ -8,12 +8,8 @@ toxics may answer or edit messages, and then the *pipeline*, where toxics *shape
 UPSTREAM is the direction from the client to the service, and DOWNSTREAM the opposite.
 
 - `engine` is the state machine of one connection. Start reading here.
-- `commands` defines what the engine asks its caller to do.
-- `toxic` has the base classes of faults and toxics, with all hooks.
 - `toxic_chain` attaches and detaches the toxics of one connection.
-- `pipeline` passes bytes through the shaping toxics, each of which has a queue from `delay_queue`.
-- `matcher` implements the parameters `match` and `sample`.
 - `kubelet_detector` recognizes Kubernetes health probes, which can be exempt from faults.
-- `hash_random` provides reproducible random numbers.
-- `lru` is a bounded table for the state that a fault keeps per client.
+
+`raftchaos.proxy.commands` defines the commands, and `raftchaos.proxy.toxics` the toxics and the pipeline.
 """

@@ -26,16 +26,16 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.proxy.calls.call import CallDescription
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, CloseMode, Command, Connect, Reset, Send, Wake
-from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget
-from raftchaos.proxy.engine.pipeline import Pipeline
-from raftchaos.proxy.engine.toxic import ShapeFunction, TimedChunks, Toxic, TrafficFault
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, CloseMode, Command, Connect, Reset, Send, Wake
 from raftchaos.proxy.engine.toxic_chain import ToxicChain
 from raftchaos.proxy.measurement.counters import ProxyCounters
+from raftchaos.proxy.measurement.opaque_timer import OpaqueExchangeTimer
 from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.http1.filter import Http1Filter
-from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
 from raftchaos.proxy.results.calls import CONNECT_CALL, CallKind, CallProtocol
+from raftchaos.proxy.toxics.delay_queue import NEVER, BufferBudget
+from raftchaos.proxy.toxics.pipeline import Pipeline
+from raftchaos.proxy.toxics.toxic import ShapeFunction, TimedChunks, Toxic, TrafficFault
 
 _CONNECT: Final = CallDescription(CallProtocol.TCP, CONNECT_CALL, CallKind.CONNECT, is_idempotent=True)
 

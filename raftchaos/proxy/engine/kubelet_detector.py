@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
-from raftchaos.proxy.protocols.http1.parser import HEAD_END, HttpParseError, parse_request
-from raftchaos.proxy.protocols.http2 import codec as http2_codec
 from raftchaos.proxy.spec.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
+from raftchaos.proxy.wire import http2 as http2_codec
+from raftchaos.proxy.wire.http1 import HEAD_END, HttpParseError, parse_request
 
 SILENCE_TIMEOUT_SECONDS: Final = 1.0
 """A connection that stays silent for this long is not a probe, because the kubelet sends its request at once."""

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from raftchaos.proxy.calls.tracker import CallTracker
-from raftchaos.proxy.engine.commands import UPSTREAM
-from raftchaos.proxy.engine.delay_queue import NEVER
+from raftchaos.proxy.commands import UPSTREAM
 from raftchaos.proxy.engine.kubelet_detector import SILENCE_TIMEOUT_SECONDS, KubeletDetector
-from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 from raftchaos.proxy.protocols.http1.tracker import Http1Tracker
+from raftchaos.proxy.toxics.call_tracker import CallTracker
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.toxic import ClientInfo, Toxic, TrafficFault
 
 
 class ToxicChain:

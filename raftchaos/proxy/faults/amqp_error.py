@@ -6,11 +6,11 @@ from typing import ClassVar, Final
 
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.catalog.amqp_error import AmqpErrorParameters
-from raftchaos.proxy.engine.commands import UPSTREAM
-from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.commands import UPSTREAM
 from raftchaos.proxy.faults.base.refusal import count_non_http_traffic
 from raftchaos.proxy.protocols.amqp.filter import AmqpToxic
 from raftchaos.proxy.results.calls import AMQP_DELIVER_CALL, AMQP_PUBLISH_CALL, LOGIN_CALL, CallKind, CallProtocol
+from raftchaos.proxy.toxics.toxic import ClientInfo, Toxic, TrafficFault
 
 _PUBLISH_ERRORS: Final = ("blocked", "nack")
 _MESSAGE_CALL_KINDS: Final = (CallKind.READ, CallKind.WRITE, CallKind.BLOCKING)

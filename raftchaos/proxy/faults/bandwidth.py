@@ -14,9 +14,9 @@ from typing import ClassVar
 from raftchaos.common import limits
 from raftchaos.measurements.traffic_bucket import SHAPED
 from raftchaos.proxy.catalog.bandwidth import BandwidthParameters
-from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import DIRECTIONS, ClientInfo, TimedChunks
 
 _SLICE_SECONDS = 0.01
 """The time that one slice occupies the link. Short slices keep the flow even."""

@@ -13,11 +13,11 @@ from typing import ClassVar
 
 from raftchaos.common import limits
 from raftchaos.proxy.catalog.blackhole import BlackholeParameters
-from raftchaos.proxy.engine.commands import CloseMode
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
+from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import DIRECTIONS, ClientInfo, TimedChunks
 
 
 class BlackholeToxic(ConnectionToxic["Blackhole"]):

@@ -8,9 +8,9 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.connection_limit import ConnectionLimitParameters
-from raftchaos.proxy.engine.commands import CloseMode
-from raftchaos.proxy.engine.toxic import ClientInfo
+from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.toxics.toxic import ClientInfo
 
 
 class ConnectionLimitToxic(ConnectionToxic["ConnectionLimit"]):

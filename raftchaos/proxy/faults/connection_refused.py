@@ -13,11 +13,11 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.connection_refused import ConnectionRefusedParameters
-from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
-from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks
+from raftchaos.proxy.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import ClientInfo, TimedChunks
 
 
 class ConnectionRefusedToxic(ConnectionToxic["ConnectionRefused"]):

@@ -11,10 +11,10 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.corrupt import CorruptParameters
-from raftchaos.proxy.engine.hash_random import ByteCorruptor, draw
-from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.hash_random import ByteCorruptor, draw
+from raftchaos.proxy.toxics.toxic import DIRECTIONS, ClientInfo, TimedChunks
 
 
 class CorruptToxic(ConnectionToxic["Corrupt"]):

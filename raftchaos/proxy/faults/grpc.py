@@ -12,13 +12,13 @@ from typing import ClassVar
 
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.catalog.grpc import DEFAULT_DELAY_MS, GrpcParameters, grpc_status_number
-from raftchaos.proxy.engine.hash_random import draw
-from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, Toxic
 from raftchaos.proxy.faults.base.http import HttpFault
-from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER
-from raftchaos.proxy.protocols.http2.codec import HeaderList
-from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
 from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.proxy.toxics.hash_random import draw
+from raftchaos.proxy.toxics.http2_stream import Http2Stream, StreamAction
+from raftchaos.proxy.toxics.toxic import DIRECTIONS, ClientInfo, Toxic
+from raftchaos.proxy.wire.http1_edits import FAULT_NAME_HEADER
+from raftchaos.proxy.wire.http2 import HeaderList
 
 
 class GrpcAction(StreamAction):

@@ -12,15 +12,15 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from raftchaos.proxy.catalog.http_abort import HttpAbortParameters
-from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.faults.base.http_edit import EditSpec, HttpEditFault, ResponseContentToxic
 from raftchaos.proxy.protocols.http1.events import EventCountdown, ResponseScanner, has_events
-from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, is_event_stream
-from raftchaos.proxy.protocols.http1.rewrite import DecodingEdit, Edit, content_codings
 from raftchaos.proxy.spec.provider_errors import provider_error_event
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import ClientInfo, TimedChunks, Toxic
+from raftchaos.proxy.wire.http1 import RequestHead, ResponseHead, is_event_stream
+from raftchaos.proxy.wire.http1_edits import DecodingEdit, Edit, content_codings
 
 _CLOSE_MODES: Final = {"reset": CloseMode.FLUSH_AND_RESET, "close": CloseMode.CLOSE}
 

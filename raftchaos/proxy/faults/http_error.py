@@ -11,15 +11,15 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.http_error import HttpErrorParameters
-from raftchaos.proxy.engine.hash_random import draw
-from raftchaos.proxy.engine.lru import LruTable
-from raftchaos.proxy.engine.matcher import ClientKey
-from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, Toxic
 from raftchaos.proxy.faults.base.http import PLAIN_TEXT, HttpFault, HttpToxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.http1.parser import RequestHead
-from raftchaos.proxy.protocols.http2.stream import Http2Stream
 from raftchaos.proxy.spec.provider_errors import ProviderErrorResponse, provider_error_response
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.hash_random import draw
+from raftchaos.proxy.toxics.http2_stream import Http2Stream
+from raftchaos.proxy.toxics.lru import LruTable
+from raftchaos.proxy.toxics.matcher import ClientKey
+from raftchaos.proxy.toxics.toxic import ClientInfo, FaultResponse, Toxic
+from raftchaos.proxy.wire.http1 import RequestHead
 
 _DEFAULT_BODY = "raftchaos: this error was injected by an experiment\n"
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.http_modify import HttpModifyParameters
-from raftchaos.proxy.engine.toxic import DIRECTIONS
 from raftchaos.proxy.faults.base.http_edit import EditSpec, HttpEditFault
+from raftchaos.proxy.toxics.toxic import DIRECTIONS
 
 
 class HttpModify(HttpEditFault):

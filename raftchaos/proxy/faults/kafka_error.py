@@ -16,16 +16,16 @@ from typing import ClassVar, Final
 from raftchaos.common.schema.safe_regex import Glob
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.catalog.kafka_error import KafkaErrorParameters, KafkaMatch
-from raftchaos.proxy.engine.commands import UPSTREAM
-from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
+from raftchaos.proxy.commands import UPSTREAM
 from raftchaos.proxy.faults.base.refusal import count_non_http_traffic
-from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.kafka import messages as kafka
 from raftchaos.proxy.protocols.kafka.codec import TAGGED_FIELDS, FieldValues, SchemaField, encode_fields
 from raftchaos.proxy.protocols.kafka.filter import TOPIC_NAMES, KafkaToxic, RequestChange
 from raftchaos.proxy.protocols.kafka.messages import Api, DecodedMessage, RequestHeader
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
 
 _WRITE_APIS: Final = (kafka.PRODUCE,)
 _READ_APIS: Final = (kafka.FETCH, kafka.LIST_OFFSETS)

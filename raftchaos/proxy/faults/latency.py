@@ -18,15 +18,15 @@ from raftchaos.common import limits
 from raftchaos.measurements.traffic_bucket import SHAPED
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.catalog.latency import LatencyParameters
-from raftchaos.proxy.engine.commands import DOWNSTREAM
-from raftchaos.proxy.engine.hash_random import draw
-from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, FaultResponse, TimedChunks, Toxic
+from raftchaos.proxy.commands import DOWNSTREAM
 from raftchaos.proxy.faults.base.connection import limit_to_calls
 from raftchaos.proxy.faults.base.http import HttpFault, HttpToxic
 from raftchaos.proxy.protocols.http1.events import ResponseScanner, has_events
-from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.http1.rewrite import DecodingEdit, Edit, MutableHead, content_codings
 from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.hash_random import draw
+from raftchaos.proxy.toxics.toxic import DIRECTIONS, ClientInfo, FaultResponse, TimedChunks, Toxic
+from raftchaos.proxy.wire.http1_edits import DecodingEdit, Edit, MutableHead, content_codings
 
 MAX_DELAYED_EVENTS: Final = 10_000
 """The most server-sent events of one read that are delayed separately. Any further ones arrive with the last."""

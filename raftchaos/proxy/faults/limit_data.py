@@ -8,10 +8,10 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.limit_data import LimitDataParameters
-from raftchaos.proxy.engine.commands import CloseMode
-from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
+from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
 
 
 class LimitDataToxic(ConnectionToxic["LimitData"]):

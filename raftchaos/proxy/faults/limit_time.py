@@ -8,11 +8,11 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.limit_time import LimitTimeParameters
-from raftchaos.proxy.engine.commands import CloseMode
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks
+from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import ClientInfo, TimedChunks
 
 
 class LimitTimeToxic(ConnectionToxic["LimitTime"]):

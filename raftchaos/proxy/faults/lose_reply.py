@@ -13,13 +13,13 @@ from typing import ClassVar, Final
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.selector import CallSelector
 from raftchaos.proxy.catalog.lose_reply import LoseReplyParameters
-from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks
+from raftchaos.proxy.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
 from raftchaos.proxy.spec.fault_parameters import CallSelection
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import ClientInfo, TimedChunks
 
 _CLOSE_MODES: Final = {"reset": CloseMode.RESET, "close": CloseMode.CLOSE, "silent": None}
 _MAX_REPLY_SECONDS: Final = 1.0

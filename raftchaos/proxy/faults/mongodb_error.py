@@ -17,15 +17,15 @@ from typing import Any, ClassVar, Final, NamedTuple
 
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.catalog.mongodb_error import MongoDbErrorParameters
-from raftchaos.proxy.engine.commands import DOWNSTREAM
-from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
+from raftchaos.proxy.commands import DOWNSTREAM
 from raftchaos.proxy.faults.base.refusal import count_non_http_traffic
-from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.calls import MongoDbCommand
 from raftchaos.proxy.protocols.mongodb.codec import Document
 from raftchaos.proxy.protocols.mongodb.filter import STREAM_POLL_SECONDS, CommandChange, MongoDbToxic
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
 
 
 class _ServerError(NamedTuple):

@@ -13,11 +13,12 @@ from typing import ClassVar
 
 from raftchaos.measurements.traffic_bucket import RATE_LIMITED
 from raftchaos.proxy.catalog.rate_limit import RateLimitParameters
-from raftchaos.proxy.engine.lru import LruTable
-from raftchaos.proxy.engine.matcher import ClientKey, path_of
-from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, Toxic
 from raftchaos.proxy.faults.base.http import HttpFault, HttpToxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.lru import LruTable
+from raftchaos.proxy.toxics.matcher import ClientKey
+from raftchaos.proxy.toxics.toxic import ClientInfo, FaultResponse, Toxic
+from raftchaos.proxy.wire.http1 import path_of
 
 _BODY = b"raftchaos: an experiment limits the rate of requests\n"
 _ROUNDING_TOLERANCE_SECONDS = 1e-9

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.redirect import RedirectParameters
-from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.toxics.toxic import ClientInfo, Toxic, TrafficFault
 
 
 class Redirect(TrafficFault):

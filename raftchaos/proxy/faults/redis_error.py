@@ -16,7 +16,6 @@ from typing import ClassVar, Final, NamedTuple
 from raftchaos.common.schema.safe_regex import Glob
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.catalog.redis_error import RedisErrorParameters
-from raftchaos.proxy.engine.toxic import ClientInfo, Toxic
 from raftchaos.proxy.faults.base.refusal import RefusingFault, RefusingToxic
 from raftchaos.proxy.protocols.redis.codec import RedisCommand
 from raftchaos.proxy.protocols.redis.command_table import BUILT_IN_TABLE, CommandFlag, parse_command_table
@@ -24,6 +23,7 @@ from raftchaos.proxy.protocols.redis.scripts import SCRIPT_COMMANDS, WRITABLE_SC
 from raftchaos.proxy.protocols.redis.toxic import RedisToxic, ReplyRewrite, ServerQuery
 from raftchaos.proxy.protocols.redis.unblocking import UNBLOCKED_REPLY
 from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.toxics.toxic import ClientInfo, Toxic
 
 _MAX_ASKING_CONNECTIONS: Final = 8
 """The number of connections on which one fault asks the server, at most.

@@ -10,10 +10,10 @@ from typing import ClassVar, Final
 from raftchaos.common import limits
 from raftchaos.measurements.traffic_bucket import SHAPED
 from raftchaos.proxy.catalog.slicer import SlicerParameters
-from raftchaos.proxy.engine.hash_random import draw
-from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.hash_random import draw
+from raftchaos.proxy.toxics.toxic import DIRECTIONS, ClientInfo, TimedChunks
 
 _NEGLIGIBLE_PAUSE_SECONDS: Final = 0.001
 """The longest pause that is ignored when counting affected data. Data that is split always counts."""

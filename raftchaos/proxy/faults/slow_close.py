@@ -9,8 +9,8 @@ from typing import ClassVar
 
 from raftchaos.measurements.traffic_bucket import SHAPED
 from raftchaos.proxy.catalog.slow_close import SlowCloseParameters
-from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.toxics.toxic import DIRECTIONS, ClientInfo
 
 
 class SlowCloseToxic(ConnectionToxic["SlowClose"]):

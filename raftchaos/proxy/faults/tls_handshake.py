@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from raftchaos.proxy.catalog.tls_handshake import TlsHandshakeParameters
-from raftchaos.proxy.engine.toxic import ClientInfo
 from raftchaos.proxy.faults.base.connection import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.toxics.toxic import ClientInfo
 
 _DEFAULT_DELAY_MS: Final = 5000.0
 

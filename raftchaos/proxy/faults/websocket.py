@@ -9,14 +9,14 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.websocket import WebsocketParameters
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
-from raftchaos.proxy.engine.hash_random import ByteCorruptor, draw
-from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, DirectedChunks, TimedChunks, Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.faults.base.http import HttpFault, HttpToxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.http1.rewrite import Edit, MutableHead
-from raftchaos.proxy.protocols.websocket.codec import FrameSlice, close_frame
 from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.hash_random import ByteCorruptor, draw
+from raftchaos.proxy.toxics.toxic import DIRECTIONS, ClientInfo, DirectedChunks, TimedChunks, Toxic
+from raftchaos.proxy.wire.http1_edits import Edit, MutableHead
+from raftchaos.proxy.wire.websocket import FrameSlice, close_frame
 
 
 class DisableCompression(Edit):

@@ -8,10 +8,12 @@ An *operation* is a database command or query, counted by its name. An *effect* 
 fault records what it has done.
 
 - `counters` holds the totals of one proxy, and the outcomes of its requests in the current second.
-- `aggregator` builds the traffic buckets and keeps the totals of the process.
 - `command_timer` measures the latency of the operations on one connection.
+- `opaque_timer` measures latency and errors on a connection that is not parsed.
 - `calls` records when clients call the servers behind the proxies.
 - `effects` defines effects and adds them up.
+
+`raftchaos.proxy.runtime.aggregator` builds the traffic buckets from these.
 
 The main process imports `effects` and should not load the rest of the proxy code with it. This `__init__` therefore
 must not import the other submodules.

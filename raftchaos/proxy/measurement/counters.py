@@ -26,10 +26,9 @@ from raftchaos.common.counters.histogram import INDEX_SCALE, MIN_VALUE, bucket_i
 from raftchaos.measurements.call_units import CallUnit
 from raftchaos.measurements.endpoint_names import MAX_ENDPOINT_LENGTH, label_text, path_template
 from raftchaos.measurements.traffic_bucket import OTHER, REQUEST
-from raftchaos.proxy.engine.matcher import path_of
 from raftchaos.proxy.measurement.calls import CallCounter
-from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.wire.http1 import RequestHead, path_of
 
 STATUS_STRIDE: Final = 2048
 """The factor that packs a status and a latency bucket into one key: `status * STATUS_STRIDE + bucket`.

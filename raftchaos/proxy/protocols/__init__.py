@@ -14,7 +14,6 @@ what they need in order to continue, such as an incomplete header.
 - `base` defines `ProtocolFilter`, and `detect` selects the filter for a new connection.
 - `first_bytes` decides whether a connection that is said to be HTTP really is.
 - `request_response` is the common base of the filters for databases and brokers.
-- `opaque` measures latency and errors on connections that are not parsed.
 - `address_rewrite` is the base for replacing the addresses that the servers of a cluster announce.
 - `sql_names` and `sql_statements` read the keywords of SQL, for statistics and faults. `sql_parser` reads whole
   statements, and only for a scan.

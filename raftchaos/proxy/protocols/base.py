@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from enum import Enum, auto
 
-from raftchaos.proxy.engine.commands import CloseMode, Command
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import CloseMode, Command
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.toxic import Toxic
 
 
 class SessionState(Enum):

@@ -11,13 +11,11 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.amqp.codec import PROTOCOL_HEADER as AMQP_HEADER
 from raftchaos.proxy.protocols.amqp.filter import AmqpFilter
 from raftchaos.proxy.protocols.base import ProtocolFilter
-from raftchaos.proxy.protocols.http2.codec import PREFACE, may_be_server_preface
 from raftchaos.proxy.protocols.http2.filter import Http2Filter
 from raftchaos.proxy.protocols.kafka.filter import KafkaFilter
 from raftchaos.proxy.protocols.mongodb import codec as mongodb_codec
@@ -29,6 +27,8 @@ from raftchaos.proxy.protocols.redis.filter import RedisFilter
 from raftchaos.proxy.protocols.smtp import GREETING as SMTP_GREETING
 from raftchaos.proxy.protocols.smtp import SmtpFilter
 from raftchaos.proxy.results.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, MissCause
+from raftchaos.proxy.toxics.pipeline import Pipeline
+from raftchaos.proxy.wire.http2 import PREFACE, may_be_server_preface
 
 _TLS_HANDSHAKE_PREFIX = b"\x16\x03"  # The start of a handshake record in any TLS version.
 _HTTP2_PREFACE_PREFIX = b"PRI * HTTP/2"

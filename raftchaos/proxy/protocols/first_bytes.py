@@ -10,8 +10,8 @@ import re
 from enum import Enum, auto
 from typing import Final
 
-from raftchaos.proxy.engine.commands import UPSTREAM
-from raftchaos.proxy.tls.sni import ClientHello, parse_client_hello
+from raftchaos.proxy.commands import UPSTREAM
+from raftchaos.proxy.wire.client_hello import ClientHello, parse_client_hello
 
 HTTP_ALPN_NAMES: Final = ("http/1.1", "http/1.0", "h2")
 """The names by which TLS negotiates HTTP."""

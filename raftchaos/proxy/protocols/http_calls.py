@@ -6,11 +6,10 @@ import re
 from typing import Final
 
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
-from raftchaos.proxy.calls.tracker import CallTracker
-from raftchaos.proxy.engine.matcher import path_of
 from raftchaos.proxy.measurement.counters import endpoint_of
-from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
+from raftchaos.proxy.toxics.call_tracker import CallTracker
+from raftchaos.proxy.wire.http1 import RequestHead, path_of
 
 SAFE_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS", "TRACE", "QUERY", "PROPFIND", "REPORT", "SEARCH"})
 _IDEMPOTENT_METHODS: Final = SAFE_METHODS | {"PUT", "DELETE"}  # RFC 9110, 9.2.2

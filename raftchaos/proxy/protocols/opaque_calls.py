@@ -13,9 +13,9 @@ import re
 from typing import Final
 
 from raftchaos.proxy.calls.call import CallDescription
-from raftchaos.proxy.calls.tracker import CallTracker
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.results.calls import OPAQUE_CALL, TLS_HANDSHAKE_CALL, CallKind, CallProtocol
+from raftchaos.proxy.toxics.call_tracker import CallTracker
 
 _TLS_RECORD: Final = re.compile(rb"[\x14-\x17]\x03[\x00-\x04]..", re.DOTALL)
 """The header of a TLS record: its type, the version, and two bytes of length."""

@@ -2,7 +2,7 @@
 
 A fault can reject a request with an error in the server's own format. The filter tracks request boundaries from the
 first byte, even without a fault, so that a fault can start on a connection that has been open for hours. While a fault
-needs them, it also reports its calls, as `raftchaos.proxy.calls.tracker` describes.
+needs them, it also reports its calls, as `raftchaos.proxy.toxics.call_tracker` describes.
 
 A *fragment* is a sequence of consecutive bytes of one message. After a parse error, the connection becomes *opaque*:
 its bytes are relayed without parsing. Methods do no I/O: they append commands, such as "send these bytes", to the list
@@ -18,12 +18,12 @@ from typing import Any, ClassVar, Final, Protocol
 from msgspec import Struct
 
 from raftchaos.measurements.call_units import CallUnit
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
-from raftchaos.proxy.engine.pipeline import Pipeline
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.measurement.command_timer import CommandTimer
 from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.toxics.pipeline import Pipeline
+from raftchaos.proxy.toxics.toxic import Toxic
 
 _MAX_INSPECTED_BYTES: Final = 128 * 1024
 """How much of a request is read to tell what it writes. It bounds the memory of a connection and the time taken."""

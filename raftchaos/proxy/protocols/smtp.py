@@ -19,12 +19,12 @@ from typing import Final
 from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.destinations import MAX_DESTINATIONS, recipient_in
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
-from raftchaos.proxy.engine.pipeline import Pipeline
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.results.calls import LOGIN_CALL, SMTP_MESSAGE_CALL, CallKind, CallProtocol
+from raftchaos.proxy.toxics.pipeline import Pipeline
+from raftchaos.proxy.toxics.toxic import Toxic
 
 GREETING: Final = re.compile(rb"220[ -](?![^\n]*FTP)")
 """The start of the server's first message. An FTP server that does not say so is found out at the first command."""

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from raftchaos.measurements.operations import OTHER_OPERATIONS
 from raftchaos.proxy.calls.call import CallDescription
-from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.calls.writes import MAX_ASSIGNMENTS, Value, Write
 from raftchaos.proxy.protocols.sql_statements import MAX_CACHED_SQL_BYTES, OutlinedStatement, outline_statements
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
+from raftchaos.proxy.toxics.call_tracker import CallTracker
 
 if TYPE_CHECKING:
     from raftchaos.proxy.protocols.sql_parser.queries import QueryFacts, StatementFacts

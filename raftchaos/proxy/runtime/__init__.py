@@ -22,5 +22,6 @@ The modules, starting with the highest level:
 - `fast_path` (with `delay_path`) and `splice` are the two shortcuts.
 - `cluster_endpoints` gives each server of a Redis, Kafka or MongoDB cluster its own proxy port.
 - `announcements` decides whether the addresses that a server announces lead past the proxies.
+- `aggregator` builds the traffic bucket of each second, and keeps the totals of the process.
 - `timers` provides sub-millisecond timers for all connections.
 """

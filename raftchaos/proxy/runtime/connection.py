@@ -22,7 +22,7 @@ from typing import Protocol
 
 from raftchaos.common import limits
 from raftchaos.common.system.portability import open_socket_of
-from raftchaos.proxy.engine.commands import (
+from raftchaos.proxy.commands import (
     DOWNSTREAM,
     UPSTREAM,
     Close,
@@ -37,7 +37,6 @@ from raftchaos.proxy.engine.commands import (
     Wake,
 )
 from raftchaos.proxy.engine.engine import Engine
-from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.measurement.calls import CallDetector
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.base import SessionState
@@ -56,6 +55,7 @@ from raftchaos.proxy.runtime.timers import ScheduledTimer, TimerHeap
 from raftchaos.proxy.tls.pinning import TlsClientKey
 from raftchaos.proxy.tls.termination import RejectionDetectingSSLObject
 from raftchaos.proxy.tls.upstream import UpstreamTls
+from raftchaos.proxy.toxics.toxic import TrafficFault
 
 # These bits are reasons to pause reading from a socket. The endpoints and the splicer use the other bits.
 _PAUSED_BY_ENGINE = 2  # The engine has returned a Pause command.

@@ -24,14 +24,12 @@ from raftchaos.common import limits
 from raftchaos.common.errors import UnsupportedFormat, UsageError
 from raftchaos.common.system import portability
 from raftchaos.common.system.clock import Clock
-from raftchaos.proxy.engine.delay_queue import BufferBudget
-from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.calls import take_call_log
 from raftchaos.proxy.measurement.effects import Effects
 from raftchaos.proxy.results.coverage import TLS_REQUIRED_COUNTER, MissCause
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.runtime.aggregator import TrafficAggregator
 from raftchaos.proxy.runtime.callers import CallerTable
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch
@@ -44,6 +42,8 @@ from raftchaos.proxy.runtime.timers import create_timer_heap
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, RedirectSpec
 from raftchaos.proxy.tls.sni import PassthroughRelay
+from raftchaos.proxy.toxics.delay_queue import BufferBudget
+from raftchaos.proxy.toxics.toxic import TrafficFault
 
 _MAX_BUCKET_BYTES_PER_RESPONSE: Final = limits.MAX_CONTROL_FRAME_BYTES - limits.MAX_BUCKET_BYTES
 """Once a response has reached this size, it takes no more traffic buckets: another could exceed the frame limit."""

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.engine import Engine
-from raftchaos.proxy.engine.toxic import ShapeFunction, TimedChunks
 from raftchaos.proxy.measurement.counters import ProxyCounters
-from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.http1.parser import RequestHead, match_complete_request, match_complete_response
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import ShapeFunction, TimedChunks
+from raftchaos.proxy.wire.http1 import RequestHead, match_complete_request, match_complete_response
 
 MAX_FAST_PATH_BYTES: Final = 16 * 1024
 """Only reads below this size take a fast path. Such a read fits into the buffer of every toxic."""

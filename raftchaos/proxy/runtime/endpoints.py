@@ -18,12 +18,12 @@ import contextlib
 import logging
 import os
 import socket
-import struct
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, Protocol, cast
 
 from raftchaos.common import limits
+from raftchaos.common.network.tcp_reset import LINGER_RESET
 from raftchaos.common.subprocesses.sandbox import SANDBOX_UID
 from raftchaos.common.system.portability import open_socket_of
 from raftchaos.proxy.runtime.work_budget import MIN_SLICE_BYTES, SocketEvent, WorkBudget
@@ -35,8 +35,6 @@ PAUSED_BY_UNREAD_RESPONSES: Final = 8
 """The pause reason for a client that keeps sending requests without reading the responses that a fault generates."""
 PAUSED_FOR_FAIRNESS: Final = 16
 """The pause reason for a work budget that is used up, so that other connections get a turn."""
-LINGER_RESET: Final = struct.pack("ii", 1, 0)
-"""The SO_LINGER value that makes closing a socket send a TCP reset."""
 
 log = logging.getLogger("raftchaos.proxy")
 

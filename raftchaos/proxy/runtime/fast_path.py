@@ -21,12 +21,12 @@ from __future__ import annotations
 import logging
 from typing import Final, Protocol
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.measurement.counters import ProxyCounters
-from raftchaos.proxy.protocols.http1.parser import match_complete_request, match_complete_response
-from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
+from raftchaos.proxy.measurement.opaque_timer import OpaqueExchangeTimer
 from raftchaos.proxy.runtime.delay_path import MAX_FAST_PATH_BYTES, DelayFastPath, DelayPathOwner
+from raftchaos.proxy.wire.http1 import match_complete_request, match_complete_response
 
 MAX_BATCH_PAIRS: Final = 32  # Parsing a batch of this size takes about 0.1 ms.
 

@@ -22,9 +22,9 @@ from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.errors import FaultRefused
 from raftchaos.common.schema.fault_type import Pulse
-from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.measurement.effects import Effects, merge_effects
 from raftchaos.proxy.spec.proxy_spec import LEASES, NODE_LEASE, FaultSpec
+from raftchaos.proxy.toxics.toxic import TrafficFault
 
 _MIN_SWITCH_DELAY_SECONDS = 0.001  # This keeps rounding errors from making a timer fire repeatedly.
 

@@ -13,7 +13,7 @@ from urllib.parse import unquote_to_bytes
 from raftchaos.proxy.catalog.http_modify import HttpModifyParameters
 from raftchaos.proxy.faults.base.http_edit import EditSpec
 from raftchaos.proxy.faults.http_modify import HttpModify
-from raftchaos.proxy.protocols.http1.parser import RequestHead
+from raftchaos.proxy.wire.http1 import RequestHead
 
 _SIGNED_HEADER_LIST: Final = re.compile(rb'signedheaders=([^,&\s]*)|\bheaders="([^"]*)')
 """The list in AWS Signature Version 4, which other clouds have adopted, or in draft-cavage-http-signatures."""

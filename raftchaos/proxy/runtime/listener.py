@@ -21,8 +21,8 @@ from typing import Any, Final, Protocol
 
 from raftchaos.common import limits
 from raftchaos.common.identity.tls_listener import guard_protocol_factory
+from raftchaos.common.network.tcp_reset import LINGER_RESET
 from raftchaos.common.system import portability
-from raftchaos.proxy.runtime.endpoints import LINGER_RESET
 from raftchaos.proxy.tls.termination import TlsTermination
 
 PROXY_ACCEPT_BATCH: Final = 16

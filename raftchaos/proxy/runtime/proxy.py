@@ -41,26 +41,25 @@ from raftchaos.common.network.address import (
 )
 from raftchaos.common.network.forward_proxy import ForwardProxy, forward_proxy_url
 from raftchaos.common.network.own_addresses import Listener, on_all_addresses, reaches_listener
+from raftchaos.common.network.tcp_reset import LINGER_RESET
 from raftchaos.common.system import portability
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.portability import open_socket_of
-from raftchaos.proxy.engine.commands import UPSTREAM, Command
-from raftchaos.proxy.engine.delay_queue import BufferBudget
+from raftchaos.proxy.commands import UPSTREAM, Command
 from raftchaos.proxy.engine.engine import Engine
-from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults.blackhole import Blackhole
 from raftchaos.proxy.faults.connection_refused import ConnectionRefused
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
-from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.first_bytes import FirstBytes
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.runtime.aggregator import TrafficAggregator
 from raftchaos.proxy.runtime.announcements import bypasses_proxies
 from raftchaos.proxy.runtime.callers import CallerTable
 from raftchaos.proxy.runtime.cluster_endpoints import AddressRewritingLayer, ClusterPortMap
 from raftchaos.proxy.runtime.connection import ProxyConnection
-from raftchaos.proxy.runtime.endpoints import LINGER_RESET, SocketEndpoint, reset_on_close
+from raftchaos.proxy.runtime.endpoints import SocketEndpoint, reset_on_close
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch
 from raftchaos.proxy.runtime.fault_table import FaultTable
 from raftchaos.proxy.runtime.host_header import HostHeaderRewriter
@@ -85,6 +84,8 @@ from raftchaos.proxy.tls.starttls import POSTGRESQL_ALPN, StartTlsProtocol, Star
 from raftchaos.proxy.tls.starttls_upstream import UpstreamStartTls
 from raftchaos.proxy.tls.termination import TlsTermination, defective_certificate_path
 from raftchaos.proxy.tls.upstream import UpstreamTls
+from raftchaos.proxy.toxics.delay_queue import BufferBudget
+from raftchaos.proxy.toxics.toxic import TrafficFault
 
 _HTTPS_PORT: Final = 443
 

@@ -21,7 +21,7 @@ from typing import Final, Protocol
 
 from raftchaos.common import limits
 from raftchaos.common.system import portability
-from raftchaos.proxy.engine.commands import UPSTREAM
+from raftchaos.proxy.commands import UPSTREAM
 from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.runtime.endpoints import PAUSED_FOR_FAIRNESS, SocketEndpoint, is_raw_transport

@@ -1,6 +1,6 @@
 """The proxy's handling of TLS handshakes with clients and upstream servers.
 
-- `sni` reads the server name and a fingerprint from a ClientHello, and relays connections without decrypting them.
+- `sni` peeks at the ClientHello on a socket, and relays connections without decrypting them.
 - `pinning` remembers the clients that reject the proxy's certificate.
 - `alpn` negotiates the HTTP version with an upstream server.
 - `starttls` terminates or refuses TLS that is negotiated inside PostgreSQL's or MySQL's protocol, or SMTP.

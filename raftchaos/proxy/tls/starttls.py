@@ -19,7 +19,6 @@ from typing import Any, Final, Literal, cast
 
 from raftchaos.common import limits
 from raftchaos.proxy.protocols.smtp import GREETING as SMTP_GREETING
-from raftchaos.proxy.runtime.endpoints import SocketEndpoint
 from raftchaos.proxy.tls.plain_login import PlainLogin
 
 _POSTGRESQL_SSL_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"
@@ -319,7 +318,7 @@ class StartTlsProtocol(asyncio.Protocol):
 
     def __init__(
         self,
-        endpoint: SocketEndpoint,
+        endpoint: asyncio.Protocol,
         session: StartTlsSession,
         on_rejected: Callable[[], None],
         on_tls_missed: Callable[[], None],
@@ -352,7 +351,7 @@ class StartTlsProtocol(asyncio.Protocol):
         if data:
             self._endpoint.data_received(data)
 
-    def eof_received(self) -> bool:
+    def eof_received(self) -> bool | None:
         self._report_rejection()
         self._end_plain_login(has_client_left=True)
         return self._endpoint.eof_received()

@@ -11,7 +11,6 @@ from raftchaos.proxy.calls.destinations import destination_digest, destination_k
 from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.proxy.calls.value_search import ValueSearch
 from raftchaos.proxy.calls.writes import STEP_OF_ONE, Value, Write
-from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 from raftchaos.proxy.results.calls import (
     Assignment,
     Call,
@@ -25,6 +24,7 @@ from raftchaos.proxy.results.calls import (
     RowCondition,
 )
 from raftchaos.proxy.spec.fault_parameters import ProxyParameters
+from raftchaos.proxy.toxics.toxic import ClientInfo, Toxic, TrafficFault
 
 MAX_RECORDED_CALLS: Final = 20_000
 """The number of calls that a proxy keeps during a scan until they are fetched. Most take about 1 KiB."""

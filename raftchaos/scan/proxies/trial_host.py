@@ -15,9 +15,9 @@ from raftchaos.common import limits
 from raftchaos.common.errors import FaultRefused
 from raftchaos.proxy.calls.destinations import destination_key
 from raftchaos.proxy.calls.value_search import spellings
-from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
+from raftchaos.proxy.toxics.toxic import TrafficFault
 from raftchaos.scan.model.trace import Trace, TrialFault, merge_traces
 from raftchaos.scan.proxies.messages import TrialCommand, TrialReply
 from raftchaos.scan.proxies.recorder import CallRecorder, call_weight

@@ -7,9 +7,9 @@ from typing import Any
 
 import numpy as np
 
-from raftchaos.analytics.analyst.protocol import HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
 from raftchaos.analytics.insights.tracker import InsightTracker
 from raftchaos.analytics.objectives.assigned import AssignedObjectives
+from raftchaos.analytics.objectives.messages import HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
 from raftchaos.analytics.series import Floats
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
 from raftchaos.probes.metrics.queries import PackedSeries

@@ -16,8 +16,8 @@ from raftchaos.analytics.recording.uptime import MAX_DELAY_SECONDS
 from raftchaos.analytics.results.views import Anomaly
 from raftchaos.analytics.series import Floats
 from raftchaos.measurements.traffic_bucket import TrafficBucket
-from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.counters import OPAQUE_SUCCESS_STATUS, STATUS_STRIDE, OutcomeCounts
+from raftchaos.proxy.runtime.aggregator import TrafficAggregator
 from tests.support.analytics.traffic import START
 from tests.support.fakes.fake_clock import FakeClock
 

@@ -7,7 +7,7 @@ from pamqp.body import ContentBody
 from pamqp.commands import Basic, Channel, Confirm, Connection
 from pamqp.header import ContentHeader
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 
 PROTOCOL_HEADER = b"AMQP\0\0\x09\x01"
 HEARTBEAT = b"\x08\0\0\0\0\0\0\xce"

@@ -12,8 +12,8 @@ from h2.connection import H2Connection
 from h2.exceptions import StreamClosedError
 from h2.settings import SettingCodes, Settings
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.toxics.toxic import TrafficFault
 from tests.support.protocols.http_wire import split_at
 from tests.support.proxy.engine_driver import EngineDriver
 

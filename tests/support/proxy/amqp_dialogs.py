@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from pamqp import commands
 from pamqp.commands import Basic, Channel
 
-from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.toxics.toxic import TrafficFault
 from tests.support.protocols.amqp_wire import (
     HEARTBEAT,
     delivery,

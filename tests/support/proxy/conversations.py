@@ -6,10 +6,10 @@ from dataclasses import dataclass, replace
 
 from pamqp.commands import Basic
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.engine.toxic import TrafficFault
-from raftchaos.proxy.protocols.http2 import codec as http2
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.proxy.toxics.toxic import TrafficFault
+from raftchaos.proxy.wire import http2
 from tests.support.protocols import amqp_wire, mongodb_wire
 from tests.support.protocols.mysql_wire import CLIENT_PROTOCOL_41, MYSQL_GREETING
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.measurements.traffic_bucket import TrafficBucket
 from raftchaos.proxy.catalog import proxy_fault_type
-from raftchaos.proxy.engine.commands import (
+from raftchaos.proxy.commands import (
     DOWNSTREAM,
     UPSTREAM,
     Close,
@@ -21,13 +21,13 @@ from raftchaos.proxy.engine.commands import (
     Shutdown,
     Wake,
 )
-from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget
 from raftchaos.proxy.engine.engine import Engine
-from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.counters import ProxyCounters
+from raftchaos.proxy.runtime.aggregator import TrafficAggregator
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch, FastPath
+from raftchaos.proxy.toxics.delay_queue import NEVER, BufferBudget
+from raftchaos.proxy.toxics.toxic import TrafficFault
 
 OPAQUE_DATA = b"\x00" + bytes(range(1, 256)) * 40
 """Bytes that match no known protocol."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.toxics.toxic import TrafficFault
 from tests.support.protocols.mongodb_wire import message, reply
 from tests.support.proxy.engine_driver import EngineDriver
 

@@ -9,10 +9,10 @@ from typing import Any, TypeVar
 
 from raftchaos.common.subprocesses.spawn import new_event_loop
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.results.calls import Call, RecordedCalls
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
+from raftchaos.proxy.toxics.toxic import TrafficFault
 from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.proxy.process_driver import listener
 from tests.support.waiting import finish_closing_after

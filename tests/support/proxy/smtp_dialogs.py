@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from tests.support.proxy.engine_driver import EngineDriver
 
 Dialog = list[bytes]

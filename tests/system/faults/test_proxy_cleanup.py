@@ -20,7 +20,7 @@ from pamqp.commands import Basic
 
 from raftchaos.common import limits
 from raftchaos.proxy.catalog import PROXY_FAULTS
-from raftchaos.proxy.protocols.http2 import codec as http2_codec
+from raftchaos.proxy.wire import http2 as http2_codec
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, free_port, orchestration, wait_until
 from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, kill_helper
 from tests.support.protocols import amqp_wire, kafka_wire, mongodb_wire

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 import yaml
 
+from raftchaos.analytics.objective_file import read_model, read_objectives
 from raftchaos.analytics.resources.catalog import DiscoveryFile
 from raftchaos.analytics.spec.objective import PrometheusSource
-from raftchaos.analytics.spec.objective_file import read_model, read_objectives
 from tests.support.real_kubernetes.api_server import DEPLOY, render_manifests
 from tests.support.real_kubernetes.control_plane import missing_program_requirement, program
 from tests.support.requirements import require

@@ -11,7 +11,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from raftchaos.analytics.analyst.protocol import HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
+from raftchaos.analytics.objectives.messages import HISTORY_STEP, RECENT_STEPS, ObjectiveReadings
 from raftchaos.analytics.results.collection import CollectionStatus, LeftOutSeries, QueryProblemKind
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.common import limits

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 import yaml
 
+from raftchaos.analytics.objective_file import read_objectives, validate_objectives
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
-from raftchaos.analytics.spec.objective_file import read_objectives, validate_objectives
 from raftchaos.common.errors import InvalidDocument
 
 ENTRY = {"name": "orders", "kind": "traffic", "prometheus": "https://prometheus", "query": "orders"}

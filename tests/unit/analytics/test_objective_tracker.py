@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.analytics.analyst.protocol import HISTORY_SECONDS
 from raftchaos.analytics.lifetimes import Lifetime
+from raftchaos.analytics.objectives.messages import HISTORY_SECONDS
 from raftchaos.analytics.objectives.queries import ObjectiveQueries
 from raftchaos.analytics.objectives.readings import Readings
 from raftchaos.analytics.recording.faults import KnownFault

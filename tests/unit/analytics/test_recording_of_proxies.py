@@ -9,7 +9,7 @@ from raftchaos.analytics.history import History
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.common import limits
 from raftchaos.measurements.traffic_bucket import OTHER, TrafficBucket
-from raftchaos.proxy.measurement.aggregator import TrafficAggregator
+from raftchaos.proxy.runtime.aggregator import TrafficAggregator
 from tests.support.analytics.traffic import START
 from tests.support.fakes.fake_clock import FakeClock
 

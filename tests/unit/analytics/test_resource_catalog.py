@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raftchaos.analytics.objective_file import read_model
 from raftchaos.analytics.resources.catalog import Catalog, ResourceEntry, built_in_entries, select_entries
 from raftchaos.analytics.resources.queries import objective_query
 from raftchaos.analytics.resources.splitting import part_of, split
-from raftchaos.analytics.spec.objective_file import read_model
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.probes.metrics.promql import add_matchers, find_matchers

@@ -10,10 +10,10 @@ import pytest
 from raftchaos.analytics.forecasts.decomposition import decompose
 from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.preparation import prepare
+from raftchaos.analytics.regression.autocorrelation import estimate_autocorrelation, whiten
+from raftchaos.analytics.regression.regime import MAX_POINTS, downsample, find_regime
+from raftchaos.analytics.regression.significance import least_squares, mann_kendall, regime_test
 from raftchaos.analytics.series import Floats, Series
-from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation, whiten
-from raftchaos.analytics.trends.regime import MAX_POINTS, downsample, find_regime
-from raftchaos.analytics.trends.significance import least_squares, mann_kendall, regime_test
 from raftchaos.analytics.trends.trend import find_trend
 from tests.support.analytics.autoregressive_series import ar1
 from tests.support.sweeps import sweep

@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from raftchaos.analytics.objective_file import read_model
 from raftchaos.analytics.resources.catalog import Catalog
-from raftchaos.analytics.spec.objective_file import read_model
 from raftchaos.cli.scan.config import read_settings
 from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.experiments.validation.loader import load_documents, parse_submission

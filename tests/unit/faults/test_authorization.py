@@ -15,8 +15,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.identity.access_review import ACCESS_REVIEWS_PATH
 from raftchaos.common.identity.impersonation import Impersonation
-from raftchaos.common.network.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANNOTATION, Json, Kubernetes
+from raftchaos.common.network.kubernetes import CONSENT_ANNOTATION, Json, Kubernetes
 from raftchaos.common.schema.base import SpecModel, document_fields
 from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.common.schema.secrets import SECRET_URL

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.identity.access_review import ACCESS_REVIEWS_PATH
 from raftchaos.common.identity.impersonation import Impersonation
-from raftchaos.common.network.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANNOTATION, Json, Kubernetes
+from raftchaos.common.network.kubernetes import CONSENT_ANNOTATION, Json, Kubernetes
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.observation.instances import Authorizer, InstanceFinder, Observation, kubernetes_authorizer

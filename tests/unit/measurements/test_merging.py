@@ -10,7 +10,7 @@ from raftchaos.common import limits
 from raftchaos.measurements.call_log import CallLog, CallSlot
 from raftchaos.measurements.merging import BucketMerger, merge_buckets
 from raftchaos.measurements.traffic_bucket import OTHER, TrafficBucket
-from raftchaos.proxy.measurement.aggregator import TrafficAggregator
+from raftchaos.proxy.runtime.aggregator import TrafficAggregator
 
 Request = tuple[str, str, int, float]
 """The proxy, the endpoint, the status and the duration in seconds."""

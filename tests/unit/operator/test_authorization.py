@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from raftchaos.common.errors import Refused
-from raftchaos.common.network.kubernetes import ACCESS_REVIEWS_PATH, Json
+from raftchaos.common.identity.access_review import ACCESS_REVIEWS_PATH
+from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.operator.admission import AdmissionWebhook
 from raftchaos.operator.api_client import ApiServerClient

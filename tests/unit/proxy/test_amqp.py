@@ -7,10 +7,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from pamqp.commands import Basic, Channel, Connection, Tx
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
-from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.protocols.amqp import errors, session
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
+from raftchaos.proxy.toxics.toxic import TrafficFault
 from tests.support.protocols.amqp_wire import (
     HEARTBEAT,
     HEARTBEAT_TIMEOUT,

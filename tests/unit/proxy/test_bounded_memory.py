@@ -17,11 +17,11 @@ from pamqp.commands import Basic
 from pamqp.header import ContentHeader
 
 from raftchaos.common import limits
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Pause, Resume
-from raftchaos.proxy.engine.delay_queue import BufferBudget
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Pause, Resume
 from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.measurement.counters import ProxyCounters
-from raftchaos.proxy.protocols.http2 import codec as http2
+from raftchaos.proxy.toxics.delay_queue import BufferBudget
+from raftchaos.proxy.wire import http2
 from tests.support.protocols import amqp_wire, kafka_wire, mongodb_wire
 from tests.support.protocols.mysql_wire import MYSQL_GREETING, mysql_packet
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message

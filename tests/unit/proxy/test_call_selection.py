@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.proxy.catalog import PROXY_FAULTS
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.protocols.http_calls import http_call_name
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from tests.support.proxy.conversations import (

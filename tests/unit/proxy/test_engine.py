@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from raftchaos.common import limits
 from raftchaos.proxy.catalog import PROXY_FAULTS
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
-from raftchaos.proxy.engine.hash_random import draw
-from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.faults import FAULTS
+from raftchaos.proxy.toxics.hash_random import draw
+from raftchaos.proxy.toxics.toxic import TrafficFault
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request
 

@@ -9,10 +9,10 @@ import random
 
 import pytest
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.engine.toxic import TrafficFault
-from raftchaos.proxy.protocols.http1.parser import match_complete_request, match_complete_response
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.runtime.fast_path import MAX_BATCH_PAIRS
+from raftchaos.proxy.toxics.toxic import TrafficFault
+from raftchaos.proxy.wire.http1 import match_complete_request, match_complete_response
 from tests.support.proxy.engine_driver import EngineDriver, fault
 
 GET = b"GET /a HTTP/1.1\r\nHost: x\r\n\r\n"

@@ -7,8 +7,8 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
+from raftchaos.proxy.toxics.hash_random import draw
 from tests.support.proxy.process_driver import ProxyProcessDriver, read_response, request
 
 

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
-from raftchaos.proxy.engine.delay_queue import BufferBudget
-from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.faults import FAULTS
+from raftchaos.proxy.toxics.delay_queue import BufferBudget
+from raftchaos.proxy.toxics.toxic import TrafficFault
 from tests.support.proxy.engine_driver import OPAQUE_DATA, EngineDriver, dropping_blackhole, fault
 
 

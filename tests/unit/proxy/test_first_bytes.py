@@ -8,7 +8,7 @@ import struct
 
 import pytest
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.first_bytes import FirstBytes, ShownProtocol
 
 

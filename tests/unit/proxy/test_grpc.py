@@ -14,8 +14,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.measurements.traffic_bucket import TrafficBucket
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
-from raftchaos.proxy.engine.delay_queue import DelayQueue
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
+from raftchaos.proxy.toxics.delay_queue import DelayQueue
 from tests.support.protocols.grpc_wire import GrpcDriver, ReceivedCall, is_intact_echo, message
 from tests.support.proxy.engine_driver import EngineDriver, fault
 

@@ -9,7 +9,7 @@ import hpack
 import pytest
 
 from raftchaos.proxy.protocols.http2 import bridge
-from raftchaos.proxy.protocols.http2 import codec as http2_codec
+from raftchaos.proxy.wire import http2 as http2_codec
 
 
 @pytest.mark.parametrize("flood", ["pings", "headers"])

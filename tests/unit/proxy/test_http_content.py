@@ -12,10 +12,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftchaos.proxy.catalog.http_abort import HttpAbortParameters
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.faults.latency import MAX_DELAYED_EVENTS
-from raftchaos.proxy.protocols.http1.content_coding import MAX_DECODED_BYTES
 from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.wire.content_coding import MAX_DECODED_BYTES
 from tests.support.protocols.http_wire import BODY, GET, chunked, exchange, parse_response, response, split_at
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request

@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from tests.support.protocols.http_wire import BODY, GET, chunked, exchange, parse_response, response
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.proxy.engine.commands import Reset
-from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.commands import Reset
+from raftchaos.proxy.toxics.toxic import TrafficFault
 from tests.support.protocols.grpc_wire import GrpcDriver
 from tests.support.protocols.http_wire import GET, exchange
 from tests.support.proxy.engine_driver import EngineDriver, fault

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from tests.support.protocols.http_wire import BODY, GET, chunked, exchange, parse_response, response, split_at
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request

@@ -14,7 +14,7 @@ from kafka import errors as known
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.proxy.catalog.kafka_error import KafkaErrorName
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.faults.kafka_error import KafkaError
 from raftchaos.proxy.measurement.counters import STATUS_STRIDE
 from tests.support.protocols.chunking import random_chunks

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
-from raftchaos.proxy.engine.toxic import TrafficFault
-from raftchaos.proxy.protocols.http2.codec import PREFACE, SETTINGS, encode_frame, encode_header_block
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.spec.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
+from raftchaos.proxy.toxics.toxic import TrafficFault
+from raftchaos.proxy.wire.http2 import PREFACE, SETTINGS, encode_frame, encode_header_block
 from tests.support.proxy.engine_driver import OPAQUE_DATA, EngineDriver, fault
 
 PROBES = (

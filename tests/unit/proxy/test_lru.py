@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.proxy.engine.lru import LruTable
+from raftchaos.proxy.toxics.lru import LruTable
 
 
 def test_a_key_in_use_survives_a_flood_of_other_keys() -> None:

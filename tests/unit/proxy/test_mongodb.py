@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from raftchaos.common import limits
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.mongodb.address_rewrite import MongoDbAddressRewriter
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.runtime.announcements import bypasses_proxies

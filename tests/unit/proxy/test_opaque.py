@@ -10,7 +10,7 @@ import pytest
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import RELATIVE_ERROR
 from raftchaos.measurements.traffic_bucket import PendingRequests, TrafficBucket, decode_totals
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from tests.support.protocols.redis_wire import FakeRedisServer
 from tests.support.proxy.engine_driver import EngineDriver, fault
 

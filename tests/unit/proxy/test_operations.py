@@ -12,11 +12,10 @@ import pytest
 
 from raftchaos.common import limits
 from raftchaos.measurements.traffic_bucket import TrafficBucket
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.engine.matcher import path_of
-from raftchaos.proxy.measurement.aggregator import TrafficAggregator
-from raftchaos.proxy.protocols.http1.parser import parse_request
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.sql_names import statement_name
+from raftchaos.proxy.runtime.aggregator import TrafficAggregator
+from raftchaos.proxy.wire.http1 import parse_request, path_of
 from tests.support.protocols.mysql_wire import mysql_connection, mysql_packet
 from tests.support.protocols.postgresql_wire import (
     READY_FOR_QUERY,

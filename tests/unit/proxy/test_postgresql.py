@@ -7,7 +7,7 @@ import random
 import pytest
 
 from raftchaos.common import limits
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from tests.support.protocols.postgresql_wire import (
     READY_FOR_QUERY,
     STARTUP_MESSAGE,

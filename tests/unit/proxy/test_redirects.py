@@ -7,13 +7,13 @@ import struct
 import pytest
 from pamqp.commands import Basic
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.engine.delay_queue import BufferBudget
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.engine import Engine
-from raftchaos.proxy.measurement.aggregator import TrafficAggregator
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.base import SessionState
+from raftchaos.proxy.runtime.aggregator import TrafficAggregator
 from raftchaos.proxy.runtime.redirects import Pause, is_idle
+from raftchaos.proxy.toxics.delay_queue import BufferBudget
 from tests.support.protocols.amqp_wire import delivery, encode, opening, publish
 
 HTTP2_START = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
 from tests.support.protocols.redis_wire import COMMAND_DENIED, FakeRedisServer, redis_command, split_redis_replies
 from tests.support.proxy.engine_driver import EngineDriver, fault

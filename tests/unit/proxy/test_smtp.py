@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.proxy.engine.commands import UPSTREAM, Reset
+from raftchaos.proxy.commands import UPSTREAM, Reset
 from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.smtp_dialogs import (

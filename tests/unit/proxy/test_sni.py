@@ -6,8 +6,8 @@ import ssl
 
 import pytest
 
-from raftchaos.proxy.engine.commands import UPSTREAM, Reset
-from raftchaos.proxy.tls.sni import parse_server_name
+from raftchaos.proxy.commands import UPSTREAM, Reset
+from raftchaos.proxy.wire.client_hello import parse_server_name
 from tests.support.proxy.engine_driver import OPAQUE_DATA, EngineDriver, fault
 
 SERVER_HELLO = b"\x16\x03\x03\x00\x04\x02\x00\x00\x00"

@@ -17,8 +17,8 @@ import psutil
 import pytest
 
 from raftchaos.common import limits
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.runtime.splice import MIN_SPLICE_BYTES
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.proxy.engine_driver import EngineDriver, fault

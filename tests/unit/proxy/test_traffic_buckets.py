@@ -12,13 +12,13 @@ from raftchaos.common.system.clock import SystemClock
 from raftchaos.measurements.call_log import MAX_SLOTS, CallSlot
 from raftchaos.measurements.endpoint_names import MAX_ENDPOINT_LENGTH
 from raftchaos.measurements.traffic_bucket import BucketTimings, TrafficBucket
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.engine.toxic import TrafficFault
-from raftchaos.proxy.measurement.aggregator import TrafficAggregator
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.measurement.calls import CallCounter, CallDetector, take_call_log
 from raftchaos.proxy.measurement.counters import endpoint_of
-from raftchaos.proxy.protocols.http1.parser import parse_request
+from raftchaos.proxy.runtime.aggregator import TrafficAggregator
 from raftchaos.proxy.runtime.delay_path import MAX_FAST_PATH_BYTES
+from raftchaos.proxy.toxics.toxic import TrafficFault
+from raftchaos.proxy.wire.http1 import parse_request
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, close_writer, read_response
 from tests.support.waiting import until

@@ -9,12 +9,12 @@ import pytest
 
 from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.control.supervisor import ProxySupervisor
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.http1.framing import UNPARSED_OTHER_COUNTER
-from raftchaos.proxy.protocols.http1.parser import AmbiguousLengthError, AmbiguousLineEndingError, HeadTooLongError
 from raftchaos.proxy.results.coverage import MissCause, miss_cause
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
+from raftchaos.proxy.wire.http1 import AmbiguousLengthError, AmbiguousLineEndingError, HeadTooLongError
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, listener
 

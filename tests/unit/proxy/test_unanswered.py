@@ -15,7 +15,7 @@ from raftchaos.measurements.traffic_bucket import (
     TrafficBucket,
     decode_totals,
 )
-from raftchaos.proxy.engine.commands import UPSTREAM
+from raftchaos.proxy.commands import UPSTREAM
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.protocols.grpc_wire import GrpcDriver
 from tests.support.proxy.engine_driver import EngineDriver, fault

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from raftchaos.proxy.engine.commands import UPSTREAM
+from raftchaos.proxy.commands import UPSTREAM
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.protocols.amqp_wire import opening, publish
 from tests.support.proxy.process_driver import ProxyProcessDriver, listener

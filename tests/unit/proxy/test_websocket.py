@@ -11,7 +11,7 @@ from aiohttp._websocket.helpers import websocket_mask
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close
 from tests.support.protocols.http_wire import split_at
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import request

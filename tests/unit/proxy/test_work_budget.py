@@ -9,7 +9,7 @@ from itertools import pairwise
 
 import pytest
 
-from raftchaos.proxy.engine.commands import UPSTREAM
+from raftchaos.proxy.commands import UPSTREAM
 from raftchaos.proxy.runtime.endpoints import SocketEndpoint
 from raftchaos.proxy.runtime.work_budget import MAX_SLICE_BYTES, MIN_SLICE_BYTES, PROXY_WORK_BUDGET_SECONDS
 

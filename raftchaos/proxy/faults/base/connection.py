@@ -7,9 +7,9 @@ from collections.abc import Callable
 from typing import Any
 
 from raftchaos.common import limits
-from raftchaos.proxy.calls.toxic import CallToxic
-from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 from raftchaos.proxy.spec.fault_parameters import ProxyParameters
+from raftchaos.proxy.toxics.call_toxic import CallToxic
+from raftchaos.proxy.toxics.toxic import ClientInfo, Toxic, TrafficFault
 
 
 class ConnectionToxic[ConnectionFaultT: TrafficFault](Toxic):

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from http import HTTPStatus
 from typing import ClassVar, Final
 
 from raftchaos.proxy.calls.call import CallDescription
-from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
-from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.http1.parser import RequestHead
-from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER, MutableHead, accepting_decodable_codings
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.proxy.spec.fault_parameters import ProxyParameters
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.wire.http1 import RequestHead, reason_phrase
+from raftchaos.proxy.wire.http1_edits import FAULT_NAME_HEADER, MutableHead, accepting_decodable_codings
 
-_REASON_PHRASES = {status.value: status.phrase for status in HTTPStatus}
 PLAIN_TEXT: Final = "text/plain; charset=utf-8"
 
 
@@ -52,11 +50,6 @@ class HttpFault(TrafficFault):
         ]
         encoded_head = "\r\n".join(head_lines).encode("ascii")
         return encoded_head if request.method == "HEAD" else encoded_head + body
-
-
-def reason_phrase(status: int) -> str:
-    """Return the reason phrase of an HTTP status, such as "Not Found"."""
-    return _REASON_PHRASES.get(status, "Error")
 
 
 class HttpToxic[HttpFaultT: "HttpFault"](Toxic):

@@ -6,14 +6,14 @@ import sys
 from collections.abc import Sequence
 from typing import Any, ClassVar, NamedTuple
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
-from raftchaos.proxy.engine.hash_random import ByteCorruptor
-from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, Toxic
-from raftchaos.proxy.faults.base.http import HttpFault, HttpToxic, reason_phrase
+from raftchaos.proxy.commands import DOWNSTREAM, CloseMode
+from raftchaos.proxy.faults.base.http import HttpFault, HttpToxic
 from raftchaos.proxy.protocols.http1.events import ContentScanner, EventCountdown
-from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, request_body, response_body
-from raftchaos.proxy.protocols.http1.rewrite import Edit, MutableHead
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.hash_random import ByteCorruptor
+from raftchaos.proxy.toxics.toxic import ClientInfo, FaultResponse, Toxic
+from raftchaos.proxy.wire.http1 import RequestHead, ResponseHead, reason_phrase, request_body, response_body
+from raftchaos.proxy.wire.http1_edits import Edit, MutableHead
 
 
 class EditSpec(NamedTuple):

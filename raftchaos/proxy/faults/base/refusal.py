@@ -6,9 +6,9 @@ from abc import abstractmethod
 from typing import Any, ClassVar, Final
 
 from raftchaos.proxy.calls.call import CallDescription
-from raftchaos.proxy.engine.toxic import ClientInfo, EffectCounters, Toxic, TrafficFault
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.proxy.results.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, UNMATCHED_COUNTER, MissCause
+from raftchaos.proxy.toxics.toxic import ClientInfo, EffectCounters, Toxic, TrafficFault
 
 _HTTP_ONLY_MISSES: Final = frozenset(
     {

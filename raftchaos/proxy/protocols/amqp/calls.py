@@ -15,7 +15,7 @@ from pamqp.base import Frame as Method
 from pamqp.commands import Basic, Confirm, Tx
 
 from raftchaos.proxy.calls.call import CallDescription
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.amqp.codec import Fragment
 from raftchaos.proxy.results.calls import LOGIN_CALL, CallKind, CallProtocol
 

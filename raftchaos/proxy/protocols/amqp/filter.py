@@ -20,10 +20,7 @@ from pamqp.heartbeat import Heartbeat
 from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.catalog.amqp_error import AmqpErrorName
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.pipeline import DIRECTIONS, Pipeline
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.protocols.amqp import errors
 from raftchaos.proxy.protocols.amqp.calls import ACKNOWLEDGMENTS, LOGIN, describe_method, route_of
 from raftchaos.proxy.protocols.amqp.channel import Channel, ForcedClose, Request
@@ -33,6 +30,9 @@ from raftchaos.proxy.protocols.amqp.writer import Disposition, FrameWriter
 from raftchaos.proxy.protocols.base import ProtocolFilter, SessionState
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.pipeline import DIRECTIONS, Pipeline
+from raftchaos.proxy.toxics.toxic import Toxic
 
 _CLOSE_OK_TIMEOUT_SECONDS: Final = 30.0
 """How long RabbitMQ waits for a client to confirm `connection.close` before it closes the socket."""

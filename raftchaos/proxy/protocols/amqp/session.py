@@ -12,10 +12,10 @@ from pamqp.base import Frame as Method
 from pamqp.commands import Basic, Confirm, Connection, Tx
 
 from raftchaos.proxy.calls.call import ActiveCall
-from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.protocols.amqp.channel import MAX_CHANNELS, Channel, Confirms, Publish
 from raftchaos.proxy.protocols.amqp.codec import ClientProperties, Fragment
 from raftchaos.proxy.protocols.request_response import ProtocolError
+from raftchaos.proxy.toxics.call_tracker import CallTracker
 
 MAX_CONSUMERS: Final = 10_000
 """The number of consumers of a connection at which parsing stops."""

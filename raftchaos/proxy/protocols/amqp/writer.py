@@ -13,11 +13,11 @@ from pamqp import constants, frame
 from pamqp.commands import Basic
 
 from raftchaos.proxy.calls.call import ActiveCall
-from raftchaos.proxy.engine.commands import UPSTREAM, Command
-from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.commands import UPSTREAM, Command
 from raftchaos.proxy.protocols.amqp.channel import MAX_CHANNELS
 from raftchaos.proxy.protocols.amqp.codec import Fragment, FrameReader
 from raftchaos.proxy.protocols.request_response import ProtocolError
+from raftchaos.proxy.toxics.pipeline import Pipeline
 
 _METHODS_WITH_CONTENT: Final = (Basic.Publish, Basic.Deliver, Basic.GetOk, Basic.Return)
 

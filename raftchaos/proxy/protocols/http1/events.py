@@ -11,14 +11,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from raftchaos.common.network.sse import JSON_LINES_TYPES
-from raftchaos.proxy.protocols.http1.parser import (
-    AmbiguousLengthError,
-    ChunkedBody,
-    ResponseHead,
-    is_event_stream,
-    media_type,
-)
-from raftchaos.proxy.protocols.http1.rewrite import content_codings
+from raftchaos.proxy.wire.http1 import AmbiguousLengthError, ChunkedBody, ResponseHead, is_event_stream, media_type
+from raftchaos.proxy.wire.http1_edits import content_codings
 
 _EMPTY_LINE: Final = re.compile(rb"\r\n\r\n|\n\n|\r\r")
 _END_OF_JSON_LINE: Final = re.compile(rb"[^\r\n]\r?\n")  # Empty lines only keep the connection alive.

@@ -15,15 +15,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.pipeline import Pipeline
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.base import ProtocolFilter
-from raftchaos.proxy.protocols.http1.content_coding import DecodingBudget
-from raftchaos.proxy.protocols.http1.framing import HEAD, RAW, Exchange, MessageFragment
-from raftchaos.proxy.protocols.http1.parser import (
+from raftchaos.proxy.protocols.http1.framing import HEAD, RAW, MessageFragment
+from raftchaos.proxy.protocols.http1.tracker import Http1Tracker
+from raftchaos.proxy.protocols.http_calls import begin_http_call
+from raftchaos.proxy.protocols.opaque_calls import report_opaque_reply, report_opaque_request
+from raftchaos.proxy.protocols.websocket.filter import is_websocket_upgrade
+from raftchaos.proxy.results.calls import CallProtocol
+from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.pipeline import Pipeline
+from raftchaos.proxy.toxics.toxic import Toxic
+from raftchaos.proxy.wire.content_coding import DecodingBudget
+from raftchaos.proxy.wire.http1 import (
     REQUEST_LINES,
     ChunkedBody,
     CloseDelimitedBody,
@@ -32,13 +39,7 @@ from raftchaos.proxy.protocols.http1.parser import (
     request_body,
     response_body,
 )
-from raftchaos.proxy.protocols.http1.rewrite import MessageEditor, can_decode
-from raftchaos.proxy.protocols.http1.tracker import Http1Tracker
-from raftchaos.proxy.protocols.http_calls import begin_http_call
-from raftchaos.proxy.protocols.opaque_calls import report_opaque_reply, report_opaque_request
-from raftchaos.proxy.protocols.websocket.filter import is_websocket_upgrade
-from raftchaos.proxy.results.calls import CallProtocol
-from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.wire.http1_edits import MessageEditor, can_decode
 
 _CONTINUE_RESPONSE = b"HTTP/1.1 100 Continue\r\n\r\n"
 _STATUS_CODE = slice(9, 12)

@@ -18,23 +18,24 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftchaos.common import limits
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.pipeline import Pipeline
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.measurement.counters import ProxyCounters
+from raftchaos.proxy.measurement.opaque_timer import OpaqueExchangeTimer
 from raftchaos.proxy.protocols.amqp.filter import AmqpFilter
 from raftchaos.proxy.protocols.base import ProtocolFilter, SessionState
 from raftchaos.proxy.protocols.detect import detect_protocol
 from raftchaos.proxy.protocols.http1.events import has_events
-from raftchaos.proxy.protocols.http1.framing import HEAD, RAW, Exchange, MessageFragment, RequestReader, ResponseReader
-from raftchaos.proxy.protocols.http1.parser import CloseDelimitedBody, FixedLengthBody
+from raftchaos.proxy.protocols.http1.framing import HEAD, RAW, MessageFragment, RequestReader, ResponseReader
 from raftchaos.proxy.protocols.http2.filter import Http2Filter
-from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
 from raftchaos.proxy.protocols.request_response import RequestResponseFilter
 from raftchaos.proxy.protocols.websocket.filter import WebSocketFilter, is_websocket_upgrade
 from raftchaos.proxy.results.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, SUBSCRIBED_COUNTER, MissCause
-from raftchaos.proxy.tls.sni import parse_server_name
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.pipeline import Pipeline
+from raftchaos.proxy.toxics.toxic import Toxic
+from raftchaos.proxy.wire.client_hello import parse_server_name
+from raftchaos.proxy.wire.http1 import CloseDelimitedBody, FixedLengthBody
 
 MAX_PIPELINED_HEAD_BYTES: Final = 2 * 1024 * 1024
 """Reading also pauses when the heads of a connection's unanswered HTTP/1.1 requests have this size in total."""

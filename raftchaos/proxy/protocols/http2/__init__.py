@@ -1,7 +1,7 @@
 """HTTP/2 (RFC 9113) and gRPC.
 
-- `codec` parses and encodes frames and HPACK header blocks.
-- `stream` holds the state of one stream, and the action that a fault takes on it.
-- `filter` tracks the streams of a connection, and applies those actions.
+- `filter` tracks the streams of a connection, and applies the actions that faults take on them.
 - `bridge` connects HTTP/1.1 clients to a server that speaks only HTTP/2. It is the only module here that does I/O.
+
+`raftchaos.proxy.wire.http2` has the codec, and `raftchaos.proxy.toxics.http2_stream` the state of one stream.
 """

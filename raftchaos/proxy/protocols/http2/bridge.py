@@ -14,9 +14,9 @@ from typing import Any, Final, cast
 import h11
 
 from raftchaos.common import limits
-from raftchaos.proxy.faults.base.http import reason_phrase
-from raftchaos.proxy.protocols.http2 import codec as http2_codec
-from raftchaos.proxy.protocols.http2.codec import Frame, HeaderList, Http2ParseError
+from raftchaos.proxy.wire import http2 as http2_codec
+from raftchaos.proxy.wire.http1 import reason_phrase
+from raftchaos.proxy.wire.http2 import Frame, HeaderList, Http2ParseError
 
 _CONNECTION_SPECIFIC_HEADERS: Final = frozenset(
     b"connection host http2-settings keep-alive proxy-connection te transfer-encoding upgrade".split()

@@ -19,17 +19,17 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.common import limits
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
-from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
-from raftchaos.proxy.engine.pipeline import DIRECTIONS, Pipeline
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.measurement.counters import ProxyCounters
 from raftchaos.proxy.protocols.base import ProtocolFilter, SessionState
-from raftchaos.proxy.protocols.http2 import codec as http2_codec
-from raftchaos.proxy.protocols.http2.codec import Frame, HeaderList, Http2ParseError
-from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction, grpc_to_http_status
 from raftchaos.proxy.protocols.http_calls import begin_http_call
 from raftchaos.proxy.results.calls import CallOutcome, CallProtocol
+from raftchaos.proxy.toxics.delay_queue import NEVER, DelayQueue
+from raftchaos.proxy.toxics.http2_stream import Http2Stream, StreamAction, grpc_to_http_status
+from raftchaos.proxy.toxics.pipeline import DIRECTIONS, Pipeline
+from raftchaos.proxy.toxics.toxic import Toxic
+from raftchaos.proxy.wire import http2 as http2_codec
+from raftchaos.proxy.wire.http2 import Frame, HeaderList, Http2ParseError
 
 MAX_HTTP2_STREAMS: Final = 1_024
 """The maximum number of open streams that are tracked per connection."""

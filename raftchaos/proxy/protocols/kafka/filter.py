@@ -15,10 +15,7 @@ from collections.abc import Callable, Iterator
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.common import limits
-from raftchaos.proxy.calls.tracker import ReplyQueue
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
-from raftchaos.proxy.engine.pipeline import Pipeline
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.kafka import messages as kafka
 from raftchaos.proxy.protocols.kafka.calls import client_software, describe_request, topics_of
@@ -26,6 +23,9 @@ from raftchaos.proxy.protocols.kafka.codec import FrameSplitter
 from raftchaos.proxy.protocols.kafka.messages import RequestHeader
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
 from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.toxics.call_tracker import ReplyQueue
+from raftchaos.proxy.toxics.pipeline import Pipeline
+from raftchaos.proxy.toxics.toxic import Toxic
 
 _MAX_METADATA_BYTES: Final = 128 * 1024
 """The maximum size of a Metadata response from which topic names are read, enough for about 3,000 partitions."""

@@ -17,10 +17,7 @@ from typing import ClassVar, Final, NamedTuple
 from raftchaos.common import limits
 from raftchaos.measurements.call_units import CallUnit
 from raftchaos.proxy.calls.call import ActiveCall
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.pipeline import Pipeline
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.address_rewrite import REPLICA_SET_MARKER, announced_members
@@ -30,6 +27,9 @@ from raftchaos.proxy.protocols.mongodb.writes import read_access, read_write
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.pipeline import Pipeline
+from raftchaos.proxy.toxics.toxic import Toxic
 
 STREAM_POLL_SECONDS: Final = 0.05
 """How often a stream checks whether a command on another connection has changed the imitated role of the server."""

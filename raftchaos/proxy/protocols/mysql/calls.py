@@ -14,8 +14,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
-from raftchaos.proxy.calls.tracker import CallTracker
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.mysql import codec
 from raftchaos.proxy.protocols.mysql.codec import ERR, HEADER_BYTES, OK, Packet, ResponseFormat, ResponseParser
 from raftchaos.proxy.protocols.mysql.commands import CommandTracker
@@ -23,6 +22,7 @@ from raftchaos.proxy.protocols.mysql.parameters import read_parameters
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.protocols.sql_calls import MAX_QUERY_BYTES, Query, SqlCall
 from raftchaos.proxy.results.calls import LOGIN_CALL, CallKind, CallProtocol, ConstraintKind, ConstraintViolation
+from raftchaos.proxy.toxics.call_tracker import CallTracker
 
 _LOGIN: Final = CallDescription(CallProtocol.MYSQL, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
 _SESSION_COMMANDS: Final = {

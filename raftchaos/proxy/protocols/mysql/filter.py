@@ -16,9 +16,7 @@ from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.common import limits
 from raftchaos.measurements.call_units import CallUnit
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
-from raftchaos.proxy.engine.pipeline import Pipeline
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.mysql import codec
 from raftchaos.proxy.protocols.mysql.calls import MySqlCalls, client_library
@@ -30,6 +28,8 @@ from raftchaos.proxy.protocols.sql_calls import MAX_QUERY_BYTES
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.protocols.sql_statements import split_statements
 from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.toxics.pipeline import Pipeline
+from raftchaos.proxy.toxics.toxic import Toxic
 
 _READ_ONLY_TRANSACTION: Final = ERR + (1792).to_bytes(2, "little")
 

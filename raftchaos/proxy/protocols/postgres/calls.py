@@ -22,8 +22,7 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
-from raftchaos.proxy.calls.tracker import CallTracker
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.postgres.codec import (
     BACKEND_TYPES,
     HEADER_BYTES,
@@ -36,6 +35,7 @@ from raftchaos.proxy.protocols.postgres.parameters import read_parameters
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.protocols.sql_calls import Query, SqlCall
 from raftchaos.proxy.results.calls import LOGIN_CALL, CallKind, CallProtocol
+from raftchaos.proxy.toxics.call_tracker import CallTracker
 
 _LOGIN: Final = CallDescription(CallProtocol.POSTGRESQL, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
 _READY_FOR_QUERY_PATTERN: Final = re.compile(rb"Z\0\0\0\x05[ITE]")

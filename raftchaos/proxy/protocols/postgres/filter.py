@@ -19,9 +19,7 @@ from typing import ClassVar, Final, NamedTuple
 from raftchaos.common import limits
 from raftchaos.measurements.call_units import CallUnit
 from raftchaos.measurements.operations import OTHER_OPERATIONS
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
-from raftchaos.proxy.engine.pipeline import Pipeline
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.postgres import codec as postgres_codec
 from raftchaos.proxy.protocols.postgres.calls import PostgresCalls, PreparedStatement
@@ -33,6 +31,8 @@ from raftchaos.proxy.protocols.request_response import ProtocolError, RequestRes
 from raftchaos.proxy.protocols.sql_calls import MAX_PREPARED_BYTES, MAX_QUERY_BYTES
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.results.coverage import MissCause
+from raftchaos.proxy.toxics.pipeline import Pipeline
+from raftchaos.proxy.toxics.toxic import Toxic
 
 _MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recently used one is forgotten.
 _MAX_PARAMETER_TYPES_BYTES: Final = 4096  # This is enough for 1,000 parameters.

@@ -18,12 +18,12 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from raftchaos.proxy.engine.toxic import EffectCounters
 from raftchaos.proxy.protocols.postgres import codec
 from raftchaos.proxy.protocols.postgres.message_types import BackendType, FrontendType, TransactionStatus
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.protocols.sql_statements import Statement, split_statements
 from raftchaos.proxy.results.coverage import UNMATCHED_COUNTER, MissCause
+from raftchaos.proxy.toxics.toxic import EffectCounters
 
 _NAME: Final = b"raftchaos_read_only"
 _SET_READ_ONLY: Final = b"SET transaction_read_only = on"  # SET TRANSACTION would warn outside of a block.

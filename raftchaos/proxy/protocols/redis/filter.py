@@ -24,11 +24,7 @@ from msgspec import Struct
 from raftchaos.common import limits
 from raftchaos.measurements.call_units import CallUnit
 from raftchaos.measurements.operations import OTHER_OPERATIONS
-from raftchaos.proxy.calls.tracker import ReplyQueue
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.pipeline import Pipeline
-from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.protocols.base import SessionState
 from raftchaos.proxy.protocols.redis import misses, scripts, unblocking
 from raftchaos.proxy.protocols.redis.calls import describe_command
@@ -50,6 +46,10 @@ from raftchaos.proxy.protocols.request_response import (
 )
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.proxy.results.coverage import SUBSCRIBED_COUNTER
+from raftchaos.proxy.toxics.call_tracker import ReplyQueue
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.pipeline import Pipeline
+from raftchaos.proxy.toxics.toxic import Toxic
 
 _DISCARD_COMMAND: Final = b"*1\r\n$7\r\nDISCARD\r\n"
 _EXEC_COMMAND: Final = b"*1\r\n$4\r\nEXEC\r\n"

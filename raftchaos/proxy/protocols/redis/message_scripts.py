@@ -11,8 +11,8 @@ import hashlib
 import re
 from typing import Final
 
-from raftchaos.proxy.engine.lru import LruTable
 from raftchaos.proxy.protocols.redis.codec import RedisCommand
+from raftchaos.proxy.toxics.lru import LruTable
 
 _MAX_COMMAND_BYTES: Final = 256 * 1024
 """A longer source stays unknown. BullMQ's longest has 40 KB."""

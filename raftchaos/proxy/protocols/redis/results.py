@@ -6,10 +6,10 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall
-from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.protocols.redis.codec import ReplyReader
 from raftchaos.proxy.protocols.redis.writes import NULL_REPLIES, changed_entries
 from raftchaos.proxy.results.calls import CallKind
+from raftchaos.proxy.toxics.call_tracker import CallTracker
 
 _MAX_KEPT_BYTES: Final = 16 * 1024  # The commands whose results come later in a reply to EXEC get no count.
 

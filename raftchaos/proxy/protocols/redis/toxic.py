@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.redis.codec import RedisCommand
+from raftchaos.proxy.toxics.toxic import Toxic
 
 ReplyRewrite = Callable[[bytes], bytes]
 """A function that takes a complete reply of the server, and returns the reply to send to the client."""

@@ -1,4 +1,4 @@
 """WebSocket (RFC 6455).
 
-`codec` finds the boundaries of frames and messages, and `filter` lets toxics act on them after an HTTP/1.1 upgrade.
+`filter` lets toxics act on messages after an HTTP/1.1 upgrade. `raftchaos.proxy.wire.websocket` finds their boundaries.
 """

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftchaos.proxy.engine.commands import Command
-from raftchaos.proxy.engine.pipeline import DIRECTIONS, Pipeline
-from raftchaos.proxy.engine.toxic import DirectedChunks, Toxic
+from raftchaos.proxy.commands import Command
 from raftchaos.proxy.protocols.base import ProtocolFilter
-from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.websocket.codec import FrameReader, FrameSlice
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.pipeline import DIRECTIONS, Pipeline
+from raftchaos.proxy.toxics.toxic import DirectedChunks, Toxic
+from raftchaos.proxy.wire.websocket import FrameReader, FrameSlice
 
 
 class WebSocketFilter(ProtocolFilter):

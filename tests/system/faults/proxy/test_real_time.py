@@ -15,8 +15,8 @@ import pytest
 from raftchaos.common.errors import FaultRefused, ProxyUnavailable
 from raftchaos.measurements.traffic_bucket import RequestTotals, decode_totals
 from raftchaos.proxy.control.client import ProxyClient
-from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.spec.proxy_spec import FaultSpec
+from raftchaos.proxy.toxics.hash_random import draw
 from tests.support.faults.proxy_reverts import revert
 from tests.support.proxy.process_driver import (
     ProxyProcessDriver,

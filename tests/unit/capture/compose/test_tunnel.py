@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 import pytest
 
 from raftchaos.capture.compose.tunnel import WINDOW_BYTES, Tunnel, connect
-from raftchaos.proxy.runtime.endpoints import LINGER_RESET
+from raftchaos.common.network.tcp_reset import LINGER_RESET
 
 OpenPair = Callable[[], Awaitable[tuple[socket.socket, socket.socket]]]
 

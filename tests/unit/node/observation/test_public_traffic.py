@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos.measurements.traffic_bucket import TrafficBucket, decode_totals
 from raftchaos.node.observation.public_traffic import PublicTraffic
-from raftchaos.proxy.measurement.aggregator import TrafficAggregator
+from raftchaos.proxy.runtime.aggregator import TrafficAggregator
 
 STARTED_AT = 1_000
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from pamqp.commands import Basic, Channel, Queue
 from pamqp.header import ContentHeader
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.results.calls import CallOutcome
 from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.protocols.amqp_wire import (

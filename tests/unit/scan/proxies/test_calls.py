@@ -7,10 +7,10 @@ import random
 
 import pytest
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
-from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.results.coverage import Coverage
+from raftchaos.proxy.toxics.toxic import TrafficFault
 from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.protocols.postgresql_wire import STARTUP_MESSAGE, postgresql_message
 from tests.support.proxy.changes import record

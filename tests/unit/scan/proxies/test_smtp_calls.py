@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.proxy.engine.commands import UPSTREAM
+from raftchaos.proxy.commands import UPSTREAM
 from raftchaos.proxy.results.calls import LOGIN_CALL, SMTP_MESSAGE_CALL, CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.proxy.engine_driver import EngineDriver, fault

@@ -9,7 +9,7 @@ import sys
 import msgspec
 import pytest
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM
+from raftchaos.proxy.commands import DOWNSTREAM
 from raftchaos.proxy.protocols.mysql.codec import error_payload
 from raftchaos.proxy.protocols.sql_parser.queries import read_query
 from raftchaos.proxy.protocols.sql_parser.templates import template_of

@@ -15,8 +15,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.proxy.engine.commands import CloseMode
-from raftchaos.proxy.protocols.http1.content_coding import (
+from raftchaos.proxy.commands import CloseMode
+from raftchaos.proxy.wire.content_coding import (
     DECODABLE_CODINGS,
     ContentDecoder,
     DecodingBudget,
@@ -24,7 +24,7 @@ from raftchaos.proxy.protocols.http1.content_coding import (
     parse_codings,
     restrict_accept_encoding,
 )
-from raftchaos.proxy.protocols.http1.parser import Body, ChunkedBody, RequestHead, ResponseHead
+from raftchaos.proxy.wire.http1 import Body, ChunkedBody, RequestHead, ResponseHead
 
 FAULT_NAME_HEADER = b"Raftchaos-Fault"
 """The response header that names the injected fault. It is added if the fault's parameter `addFaultHeader` is set."""

@@ -7,7 +7,7 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall
-from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.toxics.exchange import Exchange
 
 NEVER: Final = float("inf")
 """The time of an event that is not scheduled."""

@@ -12,17 +12,16 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
-from urllib.parse import parse_qsl, unquote, unquote_to_bytes
+from urllib.parse import parse_qsl, unquote
 
 from raftchaos.common.schema.safe_regex import Glob
-from raftchaos.proxy.engine.hash_random import draw
-from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.spec import fault_parameters
 from raftchaos.proxy.spec.fault_parameters import BodyRange, ConnectionMatch
 from raftchaos.proxy.spec.sql_parameters import StatementMatch
+from raftchaos.proxy.toxics.hash_random import draw
+from raftchaos.proxy.wire.http1 import RequestHead, path_of
 
 _TRACEPARENT: Final = re.compile(r"(?!ff)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}(?:-|$)")
-_PERCENT_SIGN: Final = ord("%")
 
 RequestPredicate = Callable[[RequestHead], bool]
 """A function that returns whether a request matches one field of a matcher."""
@@ -146,14 +145,6 @@ def _any_matches(patterns: Sequence[Glob], texts: Sequence[str]) -> bool:
             if pattern.matches(text):
                 return True
     return False
-
-
-def path_of(head: RequestHead) -> str:
-    """Return the percent-decoded path of a request, without its query."""
-    target = head.target.partition(b"?")[0]  # The query goes first, because it may contain "/" and "://".
-    if not target.startswith(b"/") and b"://" in target:  # The absolute form (RFC 9112, 3.2.2).
-        target = b"/" + target.partition(b"://")[2].partition(b"/")[2]
-    return (unquote_to_bytes(target) if _PERCENT_SIGN in target else target).decode("utf-8", "replace")
 
 
 def header_values(head: RequestHead, name: str) -> list[str]:

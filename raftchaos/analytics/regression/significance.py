@@ -10,10 +10,10 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from raftchaos.analytics.regression.autocorrelation import Autocorrelation, estimate_autocorrelation, whiten
+from raftchaos.analytics.regression.regime import Regime
+from raftchaos.analytics.regression.segmentation import Estimate
 from raftchaos.analytics.series import Floats
-from raftchaos.analytics.trends.autocorrelation import Autocorrelation, estimate_autocorrelation, whiten
-from raftchaos.analytics.trends.regime import Regime
-from raftchaos.analytics.trends.segmentation import Estimate
 
 
 @dataclass(frozen=True)

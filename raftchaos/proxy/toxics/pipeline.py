@@ -19,13 +19,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raftchaos.proxy.calls.call import ActiveCall
-from raftchaos.proxy.calls.tracker import CallTracker
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command, Pause, Resume, Send, Shutdown
-from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget, DelayQueue
-from raftchaos.proxy.engine.toxic import ShapeFunction, TimedChunks, Toxic
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command, Pause, Resume, Send, Shutdown
 from raftchaos.proxy.measurement.command_timer import CommandTimer
-from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
+from raftchaos.proxy.measurement.opaque_timer import OpaqueExchangeTimer
+from raftchaos.proxy.toxics.call_tracker import CallTracker
+from raftchaos.proxy.toxics.delay_queue import NEVER, BufferBudget, DelayQueue
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import ShapeFunction, TimedChunks, Toxic
 
 DIRECTIONS = (UPSTREAM, DOWNSTREAM)
 _EOF_CHUNK = b""

@@ -12,10 +12,10 @@ from typing import Final
 
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.catalog.grpc import HTTP_STATUSES
-from raftchaos.proxy.engine.commands import DOWNSTREAM
-from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
-from raftchaos.proxy.protocols.http1.parser import RequestHead
-from raftchaos.proxy.protocols.http2.codec import HeaderList
+from raftchaos.proxy.commands import DOWNSTREAM
+from raftchaos.proxy.toxics.delay_queue import NEVER, DelayQueue
+from raftchaos.proxy.wire.http1 import RequestHead
+from raftchaos.proxy.wire.http2 import HeaderList
 
 _MESSAGE_PREFIX_BYTES: Final = 5  # A compression flag and a four-byte length precede each gRPC message.
 _GRPC_CONTENT_TYPE: Final = b"application/grpc"

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from typing import ClassVar
 
 from raftchaos.proxy.calls.call import ActiveCall
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.toxic import TimedChunks, Toxic
-from raftchaos.proxy.protocols.http1.framing import Exchange
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.toxic import TimedChunks, Toxic
 
 
 class CallToxic(Toxic):

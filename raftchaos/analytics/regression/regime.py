@@ -13,8 +13,8 @@ from typing import Final
 
 import numpy as np
 
+from raftchaos.analytics.regression.segmentation import Break, BreakKind, Estimate, SegmentedLine, SegmentedRegression
 from raftchaos.analytics.series import Floats
-from raftchaos.analytics.trends.segmentation import Break, BreakKind, Estimate, SegmentedLine, SegmentedRegression
 
 MAX_POINTS: Final = 1_440
 """A series with more readings is downsampled to at most this many points, by averaging adjacent readings."""

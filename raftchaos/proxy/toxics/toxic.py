@@ -28,18 +28,18 @@ from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.selector import CallSelector
 from raftchaos.proxy.catalog import proxy_fault_type
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
-from raftchaos.proxy.engine.delay_queue import NEVER
-from raftchaos.proxy.engine.hash_random import draw
-from raftchaos.proxy.engine.matcher import ClientSampler, Matcher
-from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.http1.rewrite import Edit
-from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
-from raftchaos.proxy.protocols.websocket.codec import FrameSlice
+from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.results.calls import CONNECT_CALL, OPAQUE_CALL, TLS_HANDSHAKE_CALL, CallKind, CallProtocol
 from raftchaos.proxy.results.coverage import CALL_COUNTERS, UNMATCHED_COUNTER, MissCause
 from raftchaos.proxy.spec.fault_parameters import ProxyParameters
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
+from raftchaos.proxy.toxics.delay_queue import NEVER
+from raftchaos.proxy.toxics.exchange import Exchange
+from raftchaos.proxy.toxics.hash_random import draw
+from raftchaos.proxy.toxics.http2_stream import Http2Stream, StreamAction
+from raftchaos.proxy.toxics.matcher import ClientSampler, Matcher
+from raftchaos.proxy.wire.http1_edits import Edit
+from raftchaos.proxy.wire.websocket import FrameSlice
 
 DIRECTIONS: Final = {"downstream": (DOWNSTREAM,), "upstream": (UPSTREAM,), "both": (UPSTREAM, DOWNSTREAM)}
 """The directions that each value of the parameter `direction` stands for."""

@@ -17,7 +17,9 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
+from http import HTTPStatus
 from typing import Final, Protocol
+from urllib.parse import unquote_to_bytes
 
 from msgspec import Struct
 
@@ -83,6 +85,9 @@ _HEX_DIGITS: Final = b"0123456789abcdefABCDEF"
 
 
 HeaderFields = tuple[tuple[bytes, bytes], ...]
+
+_PERCENT_SIGN: Final = ord("%")
+_REASON_PHRASES: Final = {status.value: status.phrase for status in HTTPStatus}
 
 
 class HttpParseError(ValueError):
@@ -485,6 +490,19 @@ class ChunkedBody:
         length = int(digits, 16)
         self._in_trailers = length == 0
         self._remaining = length + 2 if length else 0
+
+
+def reason_phrase(status: int) -> str:
+    """Return the reason phrase of an HTTP status, such as "Not Found"."""
+    return _REASON_PHRASES.get(status, "Error")
+
+
+def path_of(head: RequestHead) -> str:
+    """Return the percent-decoded path of a request, without its query."""
+    target = head.target.partition(b"?")[0]  # The query goes first, because it may contain "/" and "://".
+    if not target.startswith(b"/") and b"://" in target:  # The absolute form (RFC 9112, 3.2.2).
+        target = b"/" + target.partition(b"://")[2].partition(b"/")[2]
+    return (unquote_to_bytes(target) if _PERCENT_SIGN in target else target).decode("utf-8", "replace")
 
 
 def media_type(head: ResponseHead) -> str:

@@ -19,9 +19,9 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
-from raftchaos.proxy.engine.commands import UPSTREAM
-from raftchaos.proxy.engine.toxic import Toxic, TrafficFault
+from raftchaos.proxy.commands import UPSTREAM
 from raftchaos.proxy.results.calls import CallOutcome, DatabaseLogin
+from raftchaos.proxy.toxics.toxic import Toxic, TrafficFault
 
 # The whole process shares these counters, so that the traces of several proxies can be merged.
 _CALL_IDS: Final = itertools.count(1)

@@ -1,0 +1,9 @@
+"""The socket option with which a connection is aborted."""
+
+from __future__ import annotations
+
+import struct
+from typing import Final
+
+LINGER_RESET: Final = struct.pack("ii", 1, 0)
+"""The SO_LINGER value that makes closing a socket send a TCP reset."""
