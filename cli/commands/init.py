@@ -15,18 +15,11 @@ import click
 
 from raftchaos.capture.compose.options import ComposeOptions, has_compose_file
 from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
-from raftchaos.cli.init.files import (
-    check_application_owner,
-    check_overwrite,
-    has_terminal,
-    print_notes,
-    project_files,
-    write_files,
-)
+from raftchaos.cli.init.files import has_terminal, print_notes, report_files
 from raftchaos.cli.options import Milliseconds, client_options
 from raftchaos.cli.scan.config import DEFAULT_CONFIG
 from raftchaos.cli.scan.run import allow_host_option, allow_traffic_option, start_timeout_option, timeout_option
-from raftchaos.cli.views.output import as_yaml, escape, print_note, sanitize, show
+from raftchaos.cli.views.output import escape, print_note, sanitize, show
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, UsageError
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.schema.names import sanitize_name
@@ -322,6 +315,7 @@ def command(
     from raftchaos.cli.init.prompts import prompt_command
     from raftchaos.cli.init.scan import ScanOptions
     from raftchaos.onboarding.experiments import HealthCriteria, parse_status
+    from raftchaos.onboarding.project_files import check_overwrite
 
     options = ApplicationOptions(**application_options)
     criteria = HealthCriteria(
@@ -329,28 +323,37 @@ def command(
     )
     if service_name is not None or all_services:
         from raftchaos.cli.init.all_services import init_all
-        from raftchaos.cli.init.service import ServiceOptions, init_service
+        from raftchaos.cli.init.service import init_service
+        from raftchaos.onboarding.planning import ServiceOptions
 
         if program:
             raise UsageError("--service and --all test what is already running", hint="leave out the command")
         _reject_options(_SCAN_PARAMETERS, "applies only to a scan, and --service and --all run none")
         service_options = ServiceOptions(
-            name=service_name or "",
             objectives=objectives,
             optional=optional,
             http=http,
-            consents=consents,
-            watch_seconds=seconds,
-            audit=audit,
+            consents=frozenset(map(Consent, consents)),
             outage_seconds=outage_seconds,
             restart_commands=restart_commands,
             host_names=host_names,
         )
         if all_services:
             _reject_options(_ONE_SERVICE_PARAMETERS, "applies only to one service, not with --all")
-            init_all(folder, service_options, peers=peers, output=output, force=force)
+            init_all(folder, service_options, watch_seconds=seconds, peers=peers, output=output, force=force)
         else:
-            init_service(folder, service_options, options, criteria, peers=peers, output=output, force=force)
+            init_service(
+                folder,
+                service_name or "",
+                service_options,
+                options,
+                criteria,
+                audit=audit,
+                watch_seconds=seconds,
+                peers=peers,
+                output=output,
+                force=force,
+            )
         return 0
     _reject_options(_SERVICE_PARAMETERS, "applies only with --service NAME")
     flow_options = FlowOptions(
@@ -395,10 +398,12 @@ def _init_with_scan(
     force: bool,
 ) -> int:
     """Save the settings, scan the service if raftchaos can start it, and write experiments. Return the exit code."""
+    from raftchaos.cli.commands.scan import plan_from_arguments
     from raftchaos.cli.init.application import read_init_password
-    from raftchaos.cli.init.scan import called_dependencies, run_saved_scan, scan_arguments
+    from raftchaos.cli.init.scan import called_dependencies, run_saved_scan, saved_scan_arguments, scan_arguments
     from raftchaos.cli.views.scan_findings import FindingsView
     from raftchaos.common.verdict import EXIT_CODES, Verdict
+    from raftchaos.onboarding.project_files import check_overwrite, project_files, write_files
 
     flow_options = scan_options.flow_options
     scan_file = folder / DEFAULT_CONFIG.name
@@ -416,7 +421,8 @@ def _init_with_scan(
     dependencies = []
     if scan_options.starts_service:
         try:
-            report, origin = run_saved_scan(scan_file, scan_options, password, output, findings)
+            plan = plan_from_arguments(saved_scan_arguments(scan_file, scan_options), password)
+            report, origin = run_saved_scan(plan, output, findings)
         except RaftchaosError:
             if subject.has_flows:  # The scan was their first test. A corrected command should not need --force.
                 for file in set(files) - earlier_files:
@@ -424,12 +430,12 @@ def _init_with_scan(
                     project_files(folder).forget(file)
             raise
         if subject.service is None and (subject := _with_scanned_reads(subject, origin, report, scan_options)).draft:
-            files += write_files(folder, {subject.application_file: subject.application_text})
+            files += report_files(write_files(folder, {subject.application_file: subject.application_text}))
         dependencies = (
             _probed_dependencies(subject, report) if subject.has_flows else called_dependencies(report.result)
         )
     experiment_texts = _generate_experiments(subject, peer.name, dependencies)
-    project = _Project(folder, files, write_files(folder, experiment_texts))
+    project = _Project(folder, files, report_files(write_files(folder, experiment_texts)))
     _show_result(project, report, findings, scan_options, output)
     # Findings are what `init` is meant to produce, so they do not make it fail. A scan without a verdict does.
     return EXIT_CODES[report.verdict] if report and report.verdict is Verdict.INCONCLUSIVE else 0
@@ -448,9 +454,10 @@ def _with_scanned_reads(
     subject: _Subject, origin: str, report: ReportWithResult, scan_options: ScanOptions
 ) -> _Subject:
     """Give the subject an application with reads from its flows, if any of them works by itself."""
-    from raftchaos.cli.init.application import application_text, print_trials
+    from raftchaos.cli.init.application import print_trials
     from raftchaos.cli.init.flows import draft_from_reads, fixed_reads
     from raftchaos.cli.init.scan import service_running
+    from raftchaos.onboarding.application import application_text
     from raftchaos.onboarding.service import parse_service_location
 
     if not fixed_reads(report.result):
@@ -514,6 +521,8 @@ def _save_settings(subject: _Subject, scan_options: ScanOptions) -> tuple[Planne
     from raftchaos.cli.init.application import draft_notes, login_advice, print_trials
     from raftchaos.cli.init.scan import config_text
     from raftchaos.cli.scan.files import write_merged
+    from raftchaos.common.schema.yaml_writer import as_yaml
+    from raftchaos.onboarding.project_files import write_files
     from raftchaos.onboarding.service import check_readiness
     from raftchaos.peer.local.plan import plan_peer
 
@@ -525,7 +534,7 @@ def _save_settings(subject: _Subject, scan_options: ScanOptions) -> tuple[Planne
     texts = {} if config_file.exists() else {config_file: header + as_yaml([peer.settings])}
     if subject.draft is not None:
         texts[subject.application_file] = subject.application_text
-    files = write_files(config_file.parent, texts)
+    files = report_files(write_files(config_file.parent, texts))
     if subject.application_text or subject.has_flows:
         scanned_file = subject.application_file if subject.scans_application else None
         write_merged(scan_file, config_text(scan_file, scanned_file, scan_options))
@@ -560,11 +569,13 @@ def _describe_subject(
     force: bool,
 ) -> _Subject:
     """Find out what to test: from the options, from an existing application, and by prompting for the rest."""
-    from raftchaos.cli.init.application import application_text, read_application_input
+    from raftchaos.cli.init.application import read_application_input
     from raftchaos.cli.init.flows import names_flows
     from raftchaos.cli.init.prompts import prompt_page
     from raftchaos.cli.init.scan import merged_settings, service_running
+    from raftchaos.onboarding.application import application_text
     from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
+    from raftchaos.onboarding.project_files import check_application_owner, check_overwrite
     from raftchaos.onboarding.service import parse_service_location
 
     file = folder / APPLICATION_FILE_NAME
@@ -661,6 +672,7 @@ def _store_secrets(draft: ApplicationDraft, service: Service, secret_dir: Path) 
 
 def _generate_experiments(subject: _Subject, node: str, dependencies: Iterable[str]) -> dict[Path, str]:
     """Return the starter experiment of each dependency as YAML with comments, by its file."""
+    from raftchaos.common.schema.yaml_writer import as_yaml
     from raftchaos.onboarding.experiments import starter_experiment
 
     texts = {}

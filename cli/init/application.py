@@ -4,24 +4,21 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 from urllib.parse import urljoin, urlsplit
 
 from raftchaos.cli.passwords import read_password
-from raftchaos.cli.views.output import as_yaml, print_note, sanitize, typed_command
+from raftchaos.cli.views.output import print_note, sanitize, typed_command
 from raftchaos.common.errors import UsageError
-from raftchaos.onboarding.application import ApplicationDraft, ApplicationInput, RequestAttempt
+from raftchaos.onboarding.application import (
+    ApplicationDraft,
+    ApplicationInput,
+    RequestAttempt,
+)
 from raftchaos.onboarding.credentials import suspicious_parameters
 from raftchaos.onboarding.http_request import HttpRequest, parse_header
 from raftchaos.onboarding.login import FormCredentials
 from raftchaos.scan.inputs.declared_requests import parse_url_options
-
-_APPLICATION_HEADER: Final = """\
-# The experiments probe every request in this file. To test another page, add it to `requests`.
-"""
-_SECRETS_COMMENT: Final = """\
-# Each `valueFrom` names a file in the folder `secrets` of the peer's data directory, so this file holds no credentials.
-"""
 
 
 class ApplicationOptions(NamedTuple):
@@ -62,12 +59,6 @@ def parse_requests(texts: Sequence[str]) -> list[HttpRequest]:
 def read_init_password(user: str, *, from_stdin: bool) -> str:
     """Return a password as `read_password` does, for a command that has the option --password-stdin."""
     return read_password(user, from_stdin=from_stdin, alternative="pipe it in with --password-stdin")
-
-
-def application_text(draft: ApplicationDraft) -> str:
-    """Return the Application document as YAML, with introductory comments for the user."""
-    comments = _APPLICATION_HEADER + _SECRETS_COMMENT if draft.secrets else _APPLICATION_HEADER
-    return comments + as_yaml([draft.document])
 
 
 def draft_notes(draft: ApplicationDraft) -> list[str]:

@@ -1,22 +1,17 @@
-"""The writing of files and notes, which both ways of `raftchaos init` share."""
+"""The notes that all ways of `raftchaos init` print, above all about files."""
 
 from __future__ import annotations
 
-import json
-import re
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.kept_files import print_kept_files
 from raftchaos.cli.views.output import print_note, sanitize
-from raftchaos.common.errors import Conflict
-from raftchaos.common.system.generated_files import GeneratedFiles, backup_path
 
-_SIGNATURE_PREFIX: Final = "# Written by `raftchaos init --service "
-_ACCEPTANCE_LINE: Final = re.compile(r"^ {4}raftchaos\.io/accepted: [^#\n]*\n(?: {5,}[^#\s][^#\n]*\n)*", re.MULTILINE)
-"""The annotation that accepts a failure, with its continuation lines. One with a comment does not match."""
+if TYPE_CHECKING:
+    from raftchaos.onboarding.project_files import WrittenFiles
 
 
 def has_terminal() -> bool:
@@ -30,94 +25,9 @@ def print_notes(notes: Iterable[str | None]) -> None:
         print_note(sanitize(f"note: {note}"))
 
 
-def check_overwrite(files: Iterable[Path], force: bool) -> None:
-    """Raise `Conflict` if one of the files exists, unless `force` is set."""
-    existing = [str(file) for file in files if file.exists()]
-    if existing and not force:
-        raise Conflict(
-            f"`init` would overwrite {', '.join(existing)}",
-            hint="name another folder, or add --force to replace those that you have not edited",
-        )
-
-
-def signature(service: str, file: Path) -> str:
-    """Return the first line of an experiment for a running service. It names the file, so a copy is the user's own."""
-    return f"{_service_prefix(service)} With --force, that replaces {file.name}.\n"
-
-
-def signed_files(folder: Path, service: str) -> list[Path]:
-    """Return the experiments in a project's folder that an earlier `init` has written for a running service."""
-    return [file for file, text in _read_experiments(folder).items() if text.startswith(signature(service, file))]
-
-
-def has_signed_files(folder: Path) -> bool:
-    """Return whether `init` has written experiments for any running service to a project's folder."""
-    return any(text.startswith(_SIGNATURE_PREFIX) for text in _read_experiments(folder).values())
-
-
-def read_acceptance(file: Path) -> str | None:
-    """Return the reason for which an experiment's file accepts a failure, or None if it has none or is unreadable."""
-    from raftchaos.common.schema.errors import Problems
-    from raftchaos.common.schema.yaml_loader import read_yaml
-    from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
-
-    documents = read_yaml(file.read_text(encoding="utf-8-sig", errors="replace"), str(file), Problems())
-    match documents[0].as_typed(lambda _: True) if documents else None:
-        case {"metadata": {"annotations": {**annotations}}}:
-            reason = annotations.get(ACCEPTED_ANNOTATION)
-            return reason if isinstance(reason, str) else None
-    return None
-
-
-def check_application_owner(application: Path, service: str | None) -> None:
-    """Raise `Conflict` if only another service's experiments use this file: they would judge the wrong requests.
-
-    Args:
-        application: The Application document that is about to be written.
-        service: The running service that it will describe, or None for a service that is scanned.
-    """
-    users = {file: text for file, text in _read_experiments(application.parent).items() if application.name in text}
-    if service is None:
-        is_own = not any(text.startswith(_SIGNATURE_PREFIX) for text in users.values())
-    else:
-        is_own = any(text.startswith(_service_prefix(service)) for text in users.values())
-    if users and not is_own:
-        raise Conflict(
-            f"{application} holds the requests of other experiments, such as {min(users)}",
-            hint="name another folder after `init`, or remove those experiments",
-        )
-
-
-def set_aside(file: Path) -> Path:
-    """Rename an experiment so that it no longer runs with its folder, and return its new path."""
-    return file.rename(backup_path(file))
-
-
-def project_files(folder: Path) -> GeneratedFiles:
-    """Return the writer of a project's files. An acceptance is no edit, because `init` carries it over."""
-    return GeneratedFiles(folder, normalize=lambda text: _ACCEPTANCE_LINE.sub("", text))
-
-
-def write_files(folder: Path, texts: Mapping[Path, str]) -> list[Path]:
-    """Write the files of a project that the user has not changed, return them, and print a note about each other one.
-
-    An experiment that the user has deleted stays deleted, unless all of these are gone and the user is starting over.
-    """
-    generated = project_files(folder)
-    experiments = [file for file in texts if file.parent != folder]
-    is_starting_over = not any(file.exists() for file in experiments)
-    written = []
-    for file, text in texts.items():
-        if generated.write(file, text, may_restore=is_starting_over or file not in experiments):
-            written.append(file)
-    print_kept_files(generated.kept)
-    return written
-
-
-def _service_prefix(service: str) -> str:
-    return f"{_SIGNATURE_PREFIX}{json.dumps(service)}`."
-
-
-def _read_experiments(folder: Path) -> dict[Path, str]:
-    files = sorted(folder.glob("experiments/*.yaml"))
-    return {file: file.read_text(encoding="utf-8", errors="replace") for file in files if file.is_file()}
+def report_files(files: WrittenFiles) -> list[Path]:
+    """Print a note about each file that was kept or set aside, and return the written ones."""
+    print_kept_files(files.kept)
+    for file, backup in files.backups.items():
+        print_notes([f"{file.name} was not written again and no longer runs: it is now {backup}"])
+    return files.written

@@ -21,13 +21,15 @@ from raftchaos.cli.compose_options import compose_settings
 from raftchaos.cli.init.flows import FlowOptions
 from raftchaos.cli.scan.config import COMMAND_KEY, DEFAULT_CONFIG, read_settings
 from raftchaos.cli.scan.run import print_scan_notes, run_scan
-from raftchaos.cli.views.output import as_yaml, print_note, sanitize, show
+from raftchaos.cli.views.output import print_note, sanitize, show
+from raftchaos.common.schema.yaml_writer import as_yaml
 from raftchaos.onboarding.credentials import command_has_credential
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.results.scan_result import ReportWithResult, ScanResult
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.scan_findings import FindingsView
+    from raftchaos.scan.inputs.plan import ScanPlan
     from raftchaos.scan.workflow.scan import Scan
 
 _CONFIG_HEADER: Final = """\
@@ -124,11 +126,13 @@ def config_text(file: Path, application_file: Path | None, options: ScanOptions)
     return _CONFIG_HEADER + as_yaml([settings])
 
 
-def run_saved_scan(
-    config_file: Path, options: ScanOptions, password: str | None, output: str, findings: FindingsView
-) -> tuple[ReportWithResult, str]:
+def saved_scan_arguments(config_file: Path, options: ScanOptions) -> list[str]:
+    """Return the arguments of `raftchaos scan` for the scan that `init` runs. They may hold a credential."""
+    return ["--config", str(config_file), *options.engine_arguments, "--", *options.program]
+
+
+def run_saved_scan(plan: ScanPlan, output: str, findings: FindingsView) -> tuple[ReportWithResult, str]:
     """Run the saved scan, and return its report and the service's origin. Print the report only if interrupted."""
-    from raftchaos.cli.commands.scan import plan_from_arguments
     from raftchaos.cli.scan.files import keep_details
     from raftchaos.cli.views.scan import scan_parts
     from raftchaos.scan.wording.summary import with_result
@@ -139,8 +143,6 @@ def run_saved_scan(
         details = keep_details(report) if output == "table" else None
         show(output, {"scan": report}, *scan_parts(report, findings, details))
 
-    arguments = ["--config", str(config_file), *options.engine_arguments, "--", *options.program]
-    plan = plan_from_arguments(arguments, password)
     scan, result = run_scan(plan, output, findings, show_partial_result)
     assert result is not None, "only a dry run has no result"
     print_scan_notes(scan)

@@ -3,109 +3,69 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import math
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
 
 from raftchaos.cli.init.application import (
     ApplicationOptions,
-    application_text,
     draft_notes,
     login_advice,
     parse_requests,
     print_trials,
     read_application_input,
 )
-from raftchaos.cli.init.files import (
-    check_application_owner,
-    check_overwrite,
-    has_terminal,
-    print_notes,
-    project_files,
-    read_acceptance,
-    set_aside,
-    signature,
-    signed_files,
-    write_files,
-)
+from raftchaos.cli.init.files import has_terminal, print_notes, report_files
 from raftchaos.cli.init.prompts import prompt_consent
 from raftchaos.cli.peers.connection import call_peer
-from raftchaos.cli.tasks.slow_nodes import repeat_while_too_slow
-from raftchaos.cli.views.output import as_yaml, escape, print_note, show, table
-from raftchaos.client.api_client import Client
-from raftchaos.common.errors import NodeTooSlow, NotFound, Refused, UsageError
-from raftchaos.common.schema.errors import spelling_hint
-from raftchaos.common.schema.names import COMMAND_RULE, is_command, sanitize_name
+from raftchaos.cli.tasks.slow_nodes import print_pause
+from raftchaos.cli.views.output import escape, print_note, show, table
+from raftchaos.common.errors import Refused, UsageError
+from raftchaos.common.schema.names import sanitize_name
 from raftchaos.common.text import format_names
 from raftchaos.dependency_table.text import EVENT_LABELS
-from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
-from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
-from raftchaos.faults.parameters.network_parameters import is_dns_name
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.node.config import default_data_dir
-from raftchaos.onboarding.application import ApplicationDraft, draft_application, repeat_reads
+from raftchaos.onboarding.application import ApplicationDraft, application_text, draft_application, while_reading
 from raftchaos.onboarding.audit_load import audit_load
 from raftchaos.onboarding.credentials import write_secrets
+from raftchaos.onboarding.dry_runs import try_experiments
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria
 from raftchaos.onboarding.http_request import Json
-from raftchaos.onboarding.instances import find_instance_parameters
+from raftchaos.onboarding.instances import with_instance_parameters
+from raftchaos.onboarding.left_out_events import LeftOut, left_out_events
+from raftchaos.onboarding.planning import WATCH_HINT, ServiceOptions, find_service, plan_service
+from raftchaos.onboarding.project_files import (
+    check_application_owner,
+    check_overwrite,
+    signed_files,
+    write_experiments,
+)
 from raftchaos.onboarding.service_experiments import (
     PlannedExperiment,
-    can_cut_off_instance,
-    find_dependencies,
-    plan_experiments,
 )
 from raftchaos.onboarding.service_plan import READ_ONLY_FAULTS, Dependency, ServicePlan
 from raftchaos.reports.fixes import AUDIT_EXAMPLE
-from raftchaos.verdicts.evaluation.metric_resolution import MAX_WINDOW_PER_FAULT
-from raftchaos.verdicts.results.tasks import PreviewResponse
-
-_EXPERIMENT_COMMENT: Final = """\
-# The `service` probe watches the instance with the fault: its answers, its processes and its work.
-# A probe with `during: [before, after]` may fail during the fault, but must recover.
-# The annotations give the experiment its place in the table of `raftchaos run`.
-# To accept that it fails, add the annotation `raftchaos.io/accepted: YOUR REASON`.
-"""
-_SCRAPES_PER_STEP: Final = 2
-"""With two scrapes in a step, one whole interval lies within it."""
-_WATCH_HINT: Final = "send the service some requests meanwhile, or watch for longer with --seconds"
-
-
-class ServiceOptions(NamedTuple):
-    """The options of `raftchaos init` that concern a running service."""
-
-    name: str
-    objectives: Sequence[str]
-    optional: Sequence[str]
-    """The dependencies without which the service must keep working."""
-    http: Sequence[str]
-    """The dependencies that speak plain HTTP, whatever discovery has found."""
-    consents: Sequence[str]
-    watch_seconds: int
-    audit: tuple[str, str] | None = None
-    """The request that queues a job, and the URL that shows its result."""
-    outage_seconds: int | None = None
-    restart_commands: Sequence[tuple[str, str]] = ()
-    """The dependencies for which the user has given a command that restarts them, each with that command."""
-    host_names: Sequence[tuple[str, str]] = ()
-    """The dependencies for which the user has given the name that the service looks up, each with that name."""
 
 
 def init_service(
     folder: Path,
+    name: str,
     options: ServiceOptions,
     application: ApplicationOptions,
     criteria: HealthCriteria,
     *,
+    audit: tuple[str, str] | None,
+    watch_seconds: int,
     peers: str,
     output: str,
     force: bool,
 ) -> None:
     """Discover the dependencies of a service, and write the experiments that its cluster would accept.
+
+    Args:
+        audit: The request that queues a job, and the URL that shows its result.
 
     Raises:
         UsageError: The options do not fit together, or name an unknown dependency.
@@ -122,51 +82,23 @@ def init_service(
     draft = None
     if application.urls:
         check_overwrite([folder / APPLICATION_FILE_NAME], force)
-        draft = _draft_healthy_application(options.name, application, criteria)
+        draft = _draft_healthy_application(name, application, criteria)
         texts[folder / APPLICATION_FILE_NAME] = application_text(draft)
-    load = _audit_load(options, draft)
-    plan = _discover_plan(options, draft, peers)._replace(audit_load=load)
+    load = None if audit is None else _audit_load(*audit, draft)
+    service_map = discover_services(peers, watch_seconds, draft)
+    print_notes(discovery_notes(service_map, find_service(service_map, name)))
+    plan = plan_service(service_map, name, options, read_environments(peers))
+    plan = plan._replace(has_application=draft is not None, audit_load=load)
     if draft is not None:
+        plan = asyncio.run(with_instance_parameters(plan, draft))
         check_application_owner(folder / APPLICATION_FILE_NAME, plan.service.name)
     check_overwrite(signed_files(folder, plan.service.name), force)
     if has_terminal() and not options.consents:
         plan = plan._replace(consents=ask_for_consents(plan.dependencies))
-    experiments = call_peer(peers, lambda client: accepted_experiments(client, plan, draft))
-    files = write_experiments(folder, plan, experiments, texts, force=force)
+    experiments = accepted_experiments(plan, draft, peers)
+    files = report_files(write_experiments(folder, plan.service.name, experiments, texts, force=force))
     print_notes([*plan_notes(plan), *restart_and_address_notes(plan), _audit_note(plan), _store_secrets(draft, folder)])
     _show_result(plan, experiments, files, folder / "experiments", output)
-
-
-def write_experiments(
-    folder: Path,
-    plan: ServicePlan,
-    experiments: Sequence[PlannedExperiment],
-    other_texts: Mapping[Path, str],
-    *,
-    force: bool,
-) -> list[Path]:
-    """Write a service's experiments and other files, and return the written ones. A replaced file keeps its acceptance.
-
-    Raises:
-        Conflict: Files would be replaced without `force`.
-    """
-    earlier_files = signed_files(folder, plan.service.name)
-    texts = dict(other_texts)
-    for experiment in experiments:
-        # The detour through JSON keeps YAML from writing anchors for shared values.
-        document = json.loads(json.dumps(experiment.document))
-        file = folder / "experiments" / experiment.file_name
-        if file in earlier_files and (acceptance := read_acceptance(file)):
-            document["metadata"]["annotations"][ACCEPTED_ANNOTATION] = acceptance
-        texts[file] = signature(plan.service.name, file) + _EXPERIMENT_COMMENT + as_yaml([document])
-    check_overwrite(texts, force)
-    written = write_files(folder, texts)
-    for file in sorted(set(earlier_files) - set(texts)):
-        # It may hold a consent that the user has withdrawn, or edits for a dependency that was idle this time.
-        backup = set_aside(file)
-        project_files(folder).forget(file)
-        print_notes([f"{file.name} was not written again and no longer runs: it is now {backup}"])
-    return written
 
 
 def _draft_healthy_application(name: str, options: ApplicationOptions, criteria: HealthCriteria) -> ApplicationDraft:
@@ -187,10 +119,7 @@ def _draft_healthy_application(name: str, options: ApplicationOptions, criteria:
     return draft
 
 
-def _audit_load(options: ServiceOptions, draft: ApplicationDraft | None) -> Json | None:
-    if options.audit is None:
-        return None
-    write_text, read_url = options.audit
+def _audit_load(write_text: str, read_url: str, draft: ApplicationDraft | None) -> Json:
     try:
         (write,) = parse_requests([write_text])
     except UsageError:
@@ -201,97 +130,26 @@ def _audit_load(options: ServiceOptions, draft: ApplicationDraft | None) -> Json
     return audit_load(write, read_url, None if draft is None else draft.document["spec"])
 
 
-def _discover_plan(options: ServiceOptions, draft: ApplicationDraft | None, peers: str) -> ServicePlan:
-    print_note(f"Watching the connections of all nodes for {options.watch_seconds} s.")
-    service_map = call_peer(peers, lambda client: _discover(client, options.watch_seconds, draft))
-    return plan_service(service_map, options, draft, peers)
+def discover_services(peers: str, watch_seconds: int, draft: ApplicationDraft | None) -> ServiceMap:
+    """Return the map of the running services, and tell the user how long that takes."""
+    print_note(f"Watching the connections of all nodes for {watch_seconds} s.")
+    return call_peer(peers, lambda client: while_reading(draft, client.discover(seconds=watch_seconds)))
 
 
-def plan_service(
-    service_map: ServiceMap, options: ServiceOptions, draft: ApplicationDraft | None, peers: str
-) -> ServicePlan:
-    """Return the plan for one service of a map. Raises `NotFound` if it is missing, or has nothing to test."""
-    service = _find_service(service_map, options.name)
-    print_notes(_discovery_notes(service_map, service))
-    dependencies = _declare(find_dependencies(service_map, service), service_map, options)
-    if not dependencies and not can_cut_off_instance(service):
-        raise NotFound(f"{service.name} called no other server over TCP, so there is nothing to test", hint=_WATCH_HINT)
-    instance_parameters = {}
-    if draft is not None and len(service.instances) > 1:
-        for node in {service.nodes[0], *(dependency.node for dependency in dependencies)}:
-            if parameters := asyncio.run(find_instance_parameters(service, node, draft)):
-                instance_parameters[node] = parameters
+def read_environments(peers: str) -> dict[str, str]:
+    """Return the environment of each node that is restricted to one."""
     nodes = call_peer(peers, lambda client: client.nodes())
-    return ServicePlan(
-        service=service,
-        dependencies=dependencies,
-        has_application=draft is not None,
-        objectives=list(dict.fromkeys(options.objectives)),
-        consents=frozenset(map(Consent, options.consents)),
-        instance_parameters=instance_parameters,
-        outage_seconds=options.outage_seconds,
-        environments={node.name: node.environment for node in nodes if node.environment},
-    )
+    return {node.name: node.environment for node in nodes if node.environment}
 
 
-async def _discover(client: Client, seconds: int, draft: ApplicationDraft | None) -> ServiceMap:
-    """Return the map, and send the application's reads meanwhile: an idle service may have no connection at all."""
-    discovery = asyncio.create_task(client.discover(seconds=seconds))
-    reads = [trial.sent for trial in draft.trials if trial.sent is not None] if draft else []
-    while reads and not discovery.done():
-        await repeat_reads(reads)
-        await asyncio.wait([discovery], timeout=1)
-    return await discovery
-
-
-def _find_service(service_map: ServiceMap, name: str) -> MappedService:
-    matches = service_map.services_named(name)
-    if not matches:
-        names = [service.name for service in service_map.services]
-        raise NotFound(f"no node has a service named {name!r}", hint=spelling_hint(name, names))
-    if len(matches) > 1:
-        raise UsageError(
-            f"{name!r} stands for several services: {', '.join(service.name for service in matches)}",
-            hint="give one of these names",
-        )
-    return matches[0]
-
-
-def _declare(dependencies: Sequence[Dependency], service_map: ServiceMap, options: ServiceOptions) -> list[Dependency]:
-    """Return the dependencies with what the user has declared about them."""
-    by_name = {dependency.name: dependency for dependency in dependencies}
-
-    def find(name: str) -> Dependency:
-        full_names = {name, *(service.name for service in service_map.services_named(name))} & by_name.keys()
-        if len(full_names) != 1:
-            raise UsageError(
-                f"found {name!r}, expected one dependency of {options.name}", hint=spelling_hint(name, by_name)
-            )
-        return by_name[full_names.pop()]
-
-    for dependency in map(find, options.optional):
-        by_name[dependency.name] = dependency._replace(is_optional=True)
-    for dependency in map(find, options.http):
-        by_name[dependency.name] = dependency._replace(protocol="http", speaks_http=True)
-    for name, command in options.restart_commands:
-        dependency = find(name)
-        by_name[dependency.name] = dependency._replace(restart_command=_parse_restart_command(command))
-    for name, host_name in options.host_names:
-        if not is_dns_name(host_name):
-            raise UsageError(f"found {host_name!r} in --dns-name, expected a host name such as db.example.com")
-        dependency = find(name)
-        by_name[dependency.name] = dependency._replace(host_name=host_name)
-    return list(by_name.values())
-
-
-def _parse_restart_command(text: str) -> tuple[str, ...]:
-    try:
-        words = shlex.split(text)
-    except ValueError:
-        words = []
-    if not words or not is_command(words):
-        raise UsageError(f"found {text!r} in --restart-command, expected {COMMAND_RULE}")
-    return tuple(words)
+def accepted_experiments(plan: ServicePlan, draft: ApplicationDraft | None, peers: str) -> list[PlannedExperiment]:
+    """Return the experiments that pass a dry run, and say why the others do not. Raises as `try_experiments` does."""
+    result = call_peer(peers, lambda client: try_experiments(plan, draft, client.preview, print_pause))
+    print_notes(sorted(f"the objective {name}: {problem}" for name, problem in result.objective_problems))
+    for name, refusal, is_reduced in result.refused:
+        subject = f"a step of {name}" if is_reduced else name
+        print_notes([f"left out {subject}: {refusal.error}; {refusal.hint}"])
+    return result.accepted
 
 
 def ask_for_consents(dependencies: Sequence[Dependency]) -> frozenset[Consent]:
@@ -308,70 +166,8 @@ def ask_for_consents(dependencies: Sequence[Dependency]) -> frozenset[Consent]:
     return frozenset(given)
 
 
-async def accepted_experiments(
-    client: Client, plan: ServicePlan, draft: ApplicationDraft | None
-) -> list[PlannedExperiment]:
-    """Return the experiments that pass a dry run, and say why the others do not.
-
-    Raises:
-        NodeTooSlow: A dry run had no result. Without its experiment, the table would look complete, but not be.
-        Refused: No experiment passes.
-    """
-    if plan.objectives:
-        preview = await _preview(client, next(plan_experiments(plan)), draft)
-        plan = plan._replace(step_seconds=max(plan.step_seconds, _seconds_for_metrics(preview)))
-    accepted = []
-    refusals = {}
-    metric_notes = set()
-    # A step that needs a redirect may be refused, which must not cost the other steps of its experiment.
-    without_consents = {other.position: other for other in plan_experiments(plan._replace(consents=frozenset()))}
-    for experiment in plan_experiments(plan):
-        preview = await _preview(client, experiment, draft)
-        reduced = without_consents.get(experiment.position, experiment)
-        if preview.accepted:
-            accepted.append(experiment)
-        elif reduced != experiment and (await _preview(client, reduced, draft)).accepted:
-            accepted.append(reduced)
-            refusals[f"a step of {preview.name}"] = preview.refusals[0]
-        else:
-            refusals[preview.name] = preview.refusals[0]
-        for probe in preview.metric_probes:
-            if problem := probe.failure or probe.too_coarse:
-                metric_notes.add(f"the objective {probe.name}: {problem}")
-    if not accepted:
-        refusal = next(iter(refusals.values()))
-        raise Refused(f"the cluster would refuse all experiments: {refusal.error}", hint=refusal.hint)
-    print_notes(sorted(metric_notes))
-    print_notes(f"left out {name}: {refusal.error}; {refusal.hint}" for name, refusal in refusals.items())
-    return accepted
-
-
-async def _preview(client: Client, experiment: PlannedExperiment, draft: ApplicationDraft | None) -> PreviewResponse:
-    application_files = ApplicationFiles(lambda _: application_text(draft) if draft else "")
-    documents = load_files(
-        [(experiment.file_name, json.dumps(experiment.document))], application_files=application_files
-    )
-
-    async def dry_run() -> PreviewResponse:
-        preview = await client.preview(documents[0].source_data)
-        for refusal in preview.refusals:
-            if refusal.code == NodeTooSlow.spec.code:
-                raise NodeTooSlow(f"could not check {preview.name}: {refusal.error}", hint=refusal.hint)
-        return preview
-
-    return await repeat_while_too_slow(dry_run)
-
-
-def _seconds_for_metrics(preview: PreviewResponse) -> int:
-    """Return for how long a fault must last in order to show in the metrics of all objectives."""
-    seconds = [0.0]
-    for probe in preview.metric_probes:
-        seconds.append(_SCRAPES_PER_STEP * (probe.interval_seconds or 0))
-        seconds.append((probe.window_seconds or 0) / MAX_WINDOW_PER_FAULT)
-    return math.ceil(max(seconds))
-
-
-def _discovery_notes(service_map: ServiceMap, service: MappedService) -> list[str]:
+def discovery_notes(service_map: ServiceMap, service: MappedService) -> list[str]:
+    """Return what discovery could not see of a service, or found to be down."""
     notes = [
         f"{service.name} calls {link.dependency}, where nothing listens, so that gets no experiment"
         for link in service_map.links_from(service.name)
@@ -399,14 +195,15 @@ def plan_notes(plan: ServicePlan) -> list[str]:
             subject += " and no read-only step in its failover"
         http_advice = f"add --force --http {dependency.name}"
         consent_advice = f"To accept this, add --force --allow {Consent.CLOSE_DATABASE_CONNECTIONS}"
-        lacks_consent = Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency)
-        if dependency.protocol is None:
+        left_out = left_out_events(plan, dependency)
+        lacks_consent = LeftOut.ERRORS_WITHOUT_CONSENT in left_out
+        if LeftOut.ERRORS_OF_UNKNOWN_PROTOCOL in left_out:
             notes.append(
                 f"{subject}, because its protocol is unknown: no HTTP response was seen. "
                 f"If it is plain HTTP, {http_advice}. For a database behind a load balancer, write an experiment with "
                 f"its fault, such as postgresql_error, and `dependency: {dependency.name}`"
             )
-        elif not dependency.has_error_fault:
+        elif LeftOut.ERRORS_OF_UNSUPPORTED_PROTOCOL in left_out:
             notes.append(f"{subject}, because those of {dependency.protocol} cannot be injected into a running service")
         elif lacks_consent and dependency.protocol == "http":
             notes.append(
@@ -417,7 +214,7 @@ def plan_notes(plan: ServicePlan) -> list[str]:
             notes.append(
                 f"{subject}, because that closes its open connections, which can lose a transaction. {consent_advice}"
             )
-        if not dependency.has_open_connections:
+        if LeftOut.FAILOVER_WITHOUT_CONNECTIONS in left_out:
             notes.append(f"{dependency.name} gets no failover, because no connection to it was open")
     return notes
 
@@ -437,27 +234,26 @@ def _audit_note(plan: ServicePlan) -> str | None:
 
 def restart_and_address_notes(plan: ServicePlan) -> list[str]:
     """Return why dependencies get no restart or no new address, with one note for each reason."""
-    restartable = [dependency.name for dependency in plan.dependencies if dependency.can_be_restarted]
-    left_out = [dependency for dependency in plan.dependencies if not dependency.can_be_restarted]
-    system_programs = [dependency.name for dependency in left_out if dependency.is_system_program]
-    unsupervised = [dependency.name for dependency in left_out if not dependency.is_system_program]
-    unnamed = [dependency.name for dependency in plan.dependencies if dependency.host_name is None]
+
+    def names_with(reason: LeftOut) -> list[str]:
+        return [dependency.name for dependency in plan.dependencies if reason in left_out_events(plan, dependency)]
+
     allow = f"--allow {Consent.RESTART_DEPENDENCY}"
     notes = []
-    if restartable and Consent.RESTART_DEPENDENCY not in plan.consents:
+    if restartable := names_with(LeftOut.RESTART_WITHOUT_CONSENT):
         notes.append(
             f"no restart of {', '.join(restartable)}, because that interrupts all clients and may lose data. "
             f"To accept this, add --force {allow}"
         )
-    if system_programs:
+    if system_programs := names_with(LeftOut.RESTART_OF_SYSTEM_PROGRAM):
         notes.append(f"no restart of {', '.join(system_programs)}, because much else may depend on a system program")
-    if unsupervised:
+    if unsupervised := names_with(LeftOut.RESTART_WITHOUT_SUPERVISOR):
         notes.append(
             f"no restart of {', '.join(unsupervised)}, because no peer sees a systemd unit, container or pod that "
             f"would start again. With a command in the peer's --plugins folder, add --force {allow} "
             f"--restart-command {unsupervised[0]} COMMAND"
         )
-    if unnamed:
+    if unnamed := names_with(LeftOut.NEW_ADDRESS_WITHOUT_NAME):
         notes.append(
             f"no new address for {', '.join(unnamed)}, because {plan.service.name} was not seen to look up a name. "
             f"If it did so at its start, add --force --dns-name {unnamed[0]} NAME"
@@ -490,7 +286,7 @@ def _show_result(
     lines = [
         f"Wrote {written_count} experiments to {folder}. Each affects one node. Nothing has been injected.",
         "If the service must work without a dependency, repeat this with --force --optional NAME.",
-        f"If a dependency is missing, {_WATCH_HINT}.",
+        f"If a dependency is missing, {WATCH_HINT}.",
     ]
     if plan.service.listens and not plan.has_application:
         lines.append("The experiments judge the service by its own traffic. If it has little, add --force --url URL.")

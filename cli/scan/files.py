@@ -8,8 +8,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos.cli.views.output import as_yaml, print_note, sanitize
+from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.common.errors import UsageError
+from raftchaos.common.schema.yaml_writer import as_yaml
 from raftchaos.common.system.files import read_text
 from raftchaos.common.system.generated_files import back_up_comments
 from raftchaos.scan.model.accepted_entries import AcceptedEntry

@@ -19,8 +19,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from raftchaos.cli.files import check_report, write_run_report
 from raftchaos.cli.signals import CLEANUP_GRACE_SECONDS
-from raftchaos.cli.tasks.slow_nodes import repeat_while_too_slow
+from raftchaos.cli.tasks.slow_nodes import print_pause
 from raftchaos.cli.views.output import colorize, escape, format_local, print_note, quoted_command, table
+from raftchaos.client.slow_nodes import repeat_while_too_slow
 from raftchaos.common.errors import (
     ErrorSpec,
     Halted,
@@ -371,7 +372,7 @@ async def _run_in_turn(
             stamped = with_repaired(stamped, options.repaired)
         run_experiment = partial(_run_alone, client, stamped, documents, options, finished, reports)
         try:
-            await (repeat_while_too_slow(run_experiment) if table_run.has_table else run_experiment())
+            await (repeat_while_too_slow(run_experiment, print_pause) if table_run.has_table else run_experiment())
         except (Refused, NotFound) as error:
             # A service that no longer exists must not keep all others from being tested.
             if isinstance(error, Halted) or not table_run.has_table or experiment.name not in table_run.positions:

@@ -1,24 +1,11 @@
-"""Repeat a request that the cluster has refused only because a node was busy, so that a table keeps all its cells."""
+"""The note about a request that is repeated because a node was busy."""
 
 from __future__ import annotations
-
-import asyncio
-from collections.abc import Awaitable, Callable
-from typing import Final
 
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.common.errors import NodeTooSlow
 
-_PAUSES_SECONDS: Final = (1, 3, 8, 15)
-"""The pause before each further attempt. A late node is still working on the last one, so the pauses grow."""
 
-
-async def repeat_while_too_slow[T](request: Callable[[], Awaitable[T]]) -> T:
-    """Return the result of a request. Raises `NodeTooSlow` if that is the answer to every attempt."""
-    for pause_seconds in _PAUSES_SECONDS:
-        try:
-            return await request()
-        except NodeTooSlow as error:
-            print_note(sanitize(f"Trying again in {pause_seconds} s: {error.message}."))
-        await asyncio.sleep(pause_seconds)
-    return await request()
+def print_pause(error: NodeTooSlow, pause_seconds: int) -> None:
+    """Say on standard error why and when a request is repeated."""
+    print_note(sanitize(f"Trying again in {pause_seconds} s: {error.message}."))

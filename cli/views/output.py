@@ -59,7 +59,6 @@ STATUS_STYLES = {
     "revertFailed": "bold red",
 }
 
-_YAML_NUMBER_PATTERN = r"[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?|0o[0-7]+"
 _CONTROL_ESCAPES = {
     code_point: f"\\u{code_point:04x}"  # JSON uses the same notation.
     for first, last in ((0, 8), (0x0B, 0x1F), (0x7F, 0x9F), (0x200E, 0x200F), (0x202A, 0x202E), (0x2066, 0x2069))
@@ -223,22 +222,6 @@ def to_builtins(data: Any) -> Any:
     import msgspec
 
     return msgspec.to_builtins(data, str_keys=True, enc_hook=str)
-
-
-def as_yaml(documents: Sequence[Any]) -> str:
-    """Serialize documents as YAML that `raftchaos run` accepts."""
-    import yaml
-
-    class Dumper(yaml.SafeDumper):
-        """A dumper that quotes strings such as 12e5, which YAML 1.2 reads as numbers but PyYAML leaves unquoted."""
-
-    Dumper.add_representer(
-        str,
-        lambda dumper, text: dumper.represent_scalar(
-            "tag:yaml.org,2002:str", text, style="'" if re.fullmatch(_YAML_NUMBER_PATTERN, text) else None
-        ),
-    )
-    return str(yaml.dump_all(documents, Dumper=Dumper, sort_keys=False, allow_unicode=True, width=100))
 
 
 def show(output: str, data: Any, *parts: RenderableType) -> None:

@@ -3,6 +3,7 @@
 - `api_client` has the class `Client`. Its methods are in `tasks`, `schedules`, `objectives`, `analytics`, `discovery`,
   `temporary_proxies` and `access`, on top of `base`.
 - `transport` fails over between peers, `endpoints` chooses how to reach one, and `http` sends the request.
+- `slow_nodes` repeats a request that a busy node could not answer in time.
 - `messages` has the bodies of requests and responses.
 - `reverts` decides from the nodes' responses whether faults may be called reverted.
 - `next_limits` and `state_difference` word two parts of a cluster's status.

@@ -1,17 +1,27 @@
 """Finds out what to test, and writes the first experiments: the logic behind `raftchaos init`.
 
-`init` starts from the user's *service*, the program under test. It discovers the service's *dependencies*, such as
-databases and other services. A scan finds them, or the cluster if the service is already running. It then
-generates the first experiments. Prompts and terminal output belong to `raftchaos.cli.init`.
+Prompts and terminal output belong to `raftchaos.cli.init`.
+
+For services that are running, these modules lead from a service map to documents, without any I/O:
+
+- `planning` makes the `service_plan` of one service, and `all_services` those of a whole system. Start reading here.
+- `system_programs` tells the platform's own programs from the services to test.
+- `service_experiments` turns a plan into documents, with the faults of each event from `dependency_events`.
+- `left_out_events` says why a dependency does not get an event.
+- `audit_load` describes the requests that show whether a worker loses jobs.
+
+These check the documents, and store them:
+
+- `dry_runs` keeps the experiments that the cluster would accept.
+- `project_files` writes them without losing the user's edits, and `service_folders` gives each service a folder.
+
+These learn the application's requests:
 
 - `service` parses the service's address and checks how it responds.
 - `http_request` defines a request as the user supplies it.
 - `application` tries the requests with the client in `browser`, and generates the Application document.
 - `login` finds out how to log in. `correlation` and `html_forms` find the CSRF tokens that a form needs.
 - `credentials` moves passwords and tokens out of the document, into the peer's secrets.
-- `experiments` generates the experiments after a scan, and `service_experiments` those for a running service.
-- `service_plan` holds what is known about a running service, and `dependency_events` the faults of each event.
-- `audit_load` describes the requests that show whether a worker loses jobs.
 - `instances` finds the address of one instance behind a load balancer.
-- `system_programs` tells the platform's own programs from the services to test.
+- `experiments` generates the experiments after a scan.
 """

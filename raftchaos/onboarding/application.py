@@ -5,16 +5,18 @@ Every request is tried before it is written down. That reveals a missing login, 
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import itertools
 import math
 import re
 import statistics
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from raftchaos.common.errors import Refused, Unreachable, UsageError
+from raftchaos.common.schema.yaml_writer import as_yaml
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.onboarding.browser import Browser, Visit
 from raftchaos.onboarding.correlation import CorrelatedRequest, correlate, describe_request
@@ -30,6 +32,16 @@ _LATENCY_FACTOR: Final = 3
 """The multiple of its usual response time that a request may take, in addition to `DEFAULT_LATENCY_LIMIT_MS`."""
 _LATENCY_STEP_MS: Final = 100
 _MAX_NAME_LENGTH: Final = 40  # A probe's name may also need a number, and the name that its experiment gives it.
+
+
+_APPLICATION_HEADER: Final = """\
+# The experiments probe every request in this file. To test another page, add it to `requests`.
+"""
+
+
+_SECRETS_COMMENT: Final = """\
+# Each `valueFrom` names a file in the folder `secrets` of the peer's data directory, so this file holds no credentials.
+"""
 
 
 class ApplicationInput(NamedTuple):
@@ -114,6 +126,12 @@ async def draft_application(name: str, given: ApplicationInput, criteria: Health
     }
     document = {"apiVersion": API_VERSION, "kind": "Application", "metadata": {"name": name}, "spec": spec}
     return ApplicationDraft(document, secrets.values, trials)
+
+
+def application_text(draft: ApplicationDraft) -> str:
+    """Return the Application document as YAML, with introductory comments for the user."""
+    comments = _APPLICATION_HEADER + _SECRETS_COMMENT if draft.secrets else _APPLICATION_HEADER
+    return comments + as_yaml([draft.document])
 
 
 def _common_origin(given: ApplicationInput) -> str:
@@ -212,7 +230,17 @@ async def _try_request(
     return RequestAttempt(request, correlated.steps, visit, statistics.median(times), sent)
 
 
-async def repeat_reads(reads: Sequence[HttpRequest]) -> None:
+async def while_reading[T](draft: ApplicationDraft | None, discovery: Awaitable[T]) -> T:
+    """Await a discovery, and send the application's reads meanwhile: an idle service may have no connection at all."""
+    task = asyncio.ensure_future(discovery)
+    reads = [trial.sent for trial in draft.trials if trial.sent is not None] if draft else []
+    while reads and not task.done():
+        await _repeat_reads(reads)
+        await asyncio.wait([task], timeout=1)
+    return await task
+
+
+async def _repeat_reads(reads: Sequence[HttpRequest]) -> None:
     """Send reads once more, so that the service calls its dependencies. Raises `Unreachable` if it does not respond."""
     async with contextlib.aclosing(Browser(reads[0].origin)) as browser:
         for request in reads:

@@ -15,13 +15,25 @@ from raftchaos.faults.results.service_map import MappedService
 from raftchaos.onboarding.application import ApplicationDraft
 from raftchaos.onboarding.browser import Browser
 from raftchaos.onboarding.http_request import HttpRequest, Json
+from raftchaos.onboarding.service_plan import ServicePlan
 
 _TIMEOUT_SECONDS: Final = 5.0
 _MAX_TRIED_ADDRESSES: Final = 8
 _KINDS_WITH_STABLE_ADDRESSES: Final = (ServiceKind.UNIT, ServiceKind.PROGRAM)
 
 
-async def find_instance_parameters(service: MappedService, node: str, draft: ApplicationDraft) -> Json | None:
+async def with_instance_parameters(plan: ServicePlan, draft: ApplicationDraft) -> ServicePlan:
+    """Return a plan that knows how to reach each instance that gets faults, if the service has several."""
+    if len(plan.service.instances) <= 1:
+        return plan
+    parameters_by_node = {}
+    for node in {plan.service.nodes[0], *(dependency.node for dependency in plan.dependencies)}:
+        if parameters := await _find_instance_parameters(plan.service, node, draft):
+            parameters_by_node[node] = parameters
+    return plan._replace(instance_parameters=parameters_by_node)
+
+
+async def _find_instance_parameters(service: MappedService, node: str, draft: ApplicationDraft) -> Json | None:
     """Return the parameters with which an `http` probe reaches the instance on a node, or None if none work from here.
 
     The application's reads must get the same status and media type as at its usual address. Credentials are never sent

@@ -7,6 +7,7 @@ so that a user sees all of them at once.
 
 - `base` defines `SpecModel` and the annotations of its fields. Start reading here.
 - `syntax` parses YAML and JSON, and explains their errors. `yaml_loader` makes plain data, with each value's line.
+- `yaml_writer` turns plain data back into YAML.
 - `validator` builds models from plain data, and reports the problems.
 - `violations` defines the violations, `errors` locates and collects them, and `error_text` puts them into words.
 - `json_schema` generates JSON schemas from models.

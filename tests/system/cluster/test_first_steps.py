@@ -17,10 +17,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from raftchaos.cli.init.files import write_files
 from raftchaos.cli.passwords import PASSWORD_VARIABLE
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.onboarding.experiments import starter_experiment
+from raftchaos.onboarding.project_files import write_files
 from raftchaos.testing.chaos import Chaos
 from tests.support.doc_pages import page_section, read_page, shell_commands
 from tests.support.paths import REPOSITORY_ROOT

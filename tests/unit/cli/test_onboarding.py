@@ -13,12 +13,12 @@ import pytest
 import yaml
 
 from raftchaos.cli.commands.scan import plan_from_arguments
-from raftchaos.cli.init.files import write_files
 from raftchaos.cli.scan.config import DEFAULT_CONFIG
-from raftchaos.cli.views.output import as_yaml
+from raftchaos.common.schema.yaml_writer import as_yaml
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.node.config import peer_settings, read_config
 from raftchaos.onboarding.experiments import starter_experiment
+from raftchaos.onboarding.project_files import write_files
 from raftchaos.peer.local import plan as peer
 from raftchaos.peer.local import ports
 from tests.support.cli import CliResult

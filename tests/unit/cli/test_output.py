@@ -7,9 +7,10 @@ import os
 import pytest
 
 from raftchaos.cli.main import cli
-from raftchaos.cli.views.output import as_yaml, can_redraw, text_with_peer
+from raftchaos.cli.views.output import can_redraw, text_with_peer
 from raftchaos.common.schema.errors import Problems
 from raftchaos.common.schema.yaml_loader import read_yaml
+from raftchaos.common.schema.yaml_writer import as_yaml
 
 
 @pytest.mark.parametrize(

@@ -6,13 +6,13 @@ import json
 
 import pytest
 
-from raftchaos.cli.init.service import plan_notes
 from raftchaos.experiments.table_cells import FaultKind
 from raftchaos.experiments.validation.loader import load_files, resolve
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import MappedService, ServiceInstance
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.faults.spec.traffic_access import Consent
+from raftchaos.onboarding.left_out_events import LeftOut, left_out_events
 from raftchaos.onboarding.service_experiments import plan_experiments
 from raftchaos.onboarding.service_plan import Dependency, ServicePlan
 
@@ -52,7 +52,7 @@ def test_the_length_of_the_long_outage(outage_seconds: int | None, step_seconds:
 def test_read_only_connections_need_the_consent(protocol: str) -> None:
     plan = plan_for(protocol)
     assert [step.scenario for step in steps_of(plan, FaultKind.FAILOVER)] == ["dead_connections"]
-    assert any("read-only" in note for note in plan_notes(plan))
+    assert LeftOut.ERRORS_WITHOUT_CONSENT in left_out_events(plan, *plan.dependencies)
     silent, read_only = steps_of(plan._replace(consents=CONSENTS), FaultKind.FAILOVER)
     assert (silent.scenario, read_only.scenario) == ("dead_connections", f"{protocol}_error")
     assert read_only.faults[0].parameters["onlyOpenConnections"] is True
@@ -66,4 +66,4 @@ def test_other_protocols_have_no_read_only_step() -> None:
 def test_a_service_without_an_open_connection_gets_no_failover() -> None:
     plan = plan_for(has_open_connections=False)
     assert FaultKind.FAILOVER not in {experiment.position.fault for experiment in plan_experiments(plan)}
-    assert any("no failover" in note for note in plan_notes(plan))
+    assert LeftOut.FAILOVER_WITHOUT_CONNECTIONS in left_out_events(plan, *plan.dependencies)

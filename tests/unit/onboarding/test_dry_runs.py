@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from raftchaos.cli.init.service import accepted_experiments
 from raftchaos.common.errors import NodeTooSlow, Refused
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import MappedService, ServiceInstance
+from raftchaos.onboarding.dry_runs import DryRunResult, try_experiments
 from raftchaos.onboarding.service_experiments import plan_experiments
 from raftchaos.onboarding.service_plan import Dependency, ServicePlan
 from raftchaos.verdicts.results.tasks import RefusalView
@@ -24,26 +24,27 @@ PLAN = ServicePlan(SHOP, [Dependency("db", "redis", "a")], has_application=False
 ALL = list(plan_experiments(PLAN))
 
 
-def client_that_refuses(error: type[Refused], count: int) -> Any:
-    """Return a client whose first `count` dry runs are refused."""
+async def try_with_refusals(error: type[Refused], count: int) -> DryRunResult:
+    """Try the experiments at a cluster that refuses the first `count` dry runs."""
     refusals = [RefusalView(error.spec.code, "no")] * count
 
-    async def preview(document: dict[str, Any]) -> SimpleNamespace:
+    async def preview(document: dict[str, Any]) -> Any:
         own = (refusals.pop(),) if refusals else ()
         return SimpleNamespace(name=document["metadata"]["name"], accepted=not own, refusals=own, metric_probes=())
 
-    return SimpleNamespace(preview=preview)
+    return await try_experiments(PLAN, None, preview, on_pause=lambda *_: None)
 
 
 async def test_a_late_dry_run_is_repeated() -> None:
-    assert await accepted_experiments(client_that_refuses(NodeTooSlow, 4), PLAN, None) == ALL
+    assert (await try_with_refusals(NodeTooSlow, 4)).accepted == ALL
 
 
 async def test_a_node_that_stays_slow_does_not_thin_out_the_table() -> None:
     with pytest.raises(NodeTooSlow, match="could not check"):
-        await accepted_experiments(client_that_refuses(NodeTooSlow, 5), PLAN, None)
+        await try_with_refusals(NodeTooSlow, 5)
 
 
-async def test_a_refused_experiment_is_left_out(capsys: pytest.CaptureFixture[str]) -> None:
-    assert await accepted_experiments(client_that_refuses(Refused, 1), PLAN, None) == ALL[1:]
-    assert "left out" in capsys.readouterr().err
+async def test_a_refused_experiment_is_left_out() -> None:
+    result = await try_with_refusals(Refused, 1)
+    assert result.accepted == ALL[1:]
+    assert result.refused == [(ALL[0].document["metadata"]["name"], RefusalView(Refused.spec.code, "no"), False)]

@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cli.init import all_services as init_all
-from raftchaos.cli.init.all_services import Omission, find_omission
-from raftchaos.cli.init.files import read_acceptance
-from raftchaos.cli.init.service import ServiceOptions, write_experiments
-from raftchaos.common.system.generated_files import MANIFEST_NAME
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import MappedService, ServiceInstance, ServiceMap
+from raftchaos.onboarding.all_services import Omission, find_omission, plan_all_services
+from raftchaos.onboarding.planning import ServiceOptions
+from raftchaos.onboarding.project_files import read_acceptance, write_experiments
 from raftchaos.onboarding.service_experiments import plan_experiments
+from raftchaos.onboarding.service_folders import read_earlier_choices
 from raftchaos.onboarding.service_plan import Dependency, ServicePlan
 
 NO_LINKS = ServiceMap(watched_seconds=5, services=(), links=(), nodes=(), missing_nodes=(), index=0)
@@ -29,7 +27,12 @@ def service(name: str, kind: ServiceKind = ServiceKind.UNIT, nodes: str = "ab") 
 
 def write_shop(folder: Path, objective: str = "errors") -> list[Path]:
     plan = ServicePlan(service("shop"), [Dependency("db", None, "a")], has_application=False, objectives=[objective])
-    return write_experiments(folder, plan, list(plan_experiments(plan)), {}, force=True)
+    return write_experiments(folder, "shop", list(plan_experiments(plan)), {}, force=True).written
+
+
+def omission_below(folder: Path, candidate: MappedService, *, force: bool) -> Omission | None:
+    earlier_choices = read_earlier_choices(folder, [candidate.name], force=force)
+    return find_omission(candidate, NO_LINKS, earlier_choices.get(candidate.name))
 
 
 @pytest.mark.parametrize(
@@ -49,15 +52,15 @@ def write_shop(folder: Path, objective: str = "errors") -> list[Path]:
 def test_only_the_users_services_get_experiments(
     candidate: MappedService, omission: Omission | None, tmp_path: Path
 ) -> None:
-    assert find_omission(candidate, NO_LINKS, tmp_path, force=False) is omission
+    assert omission_below(tmp_path, candidate, force=False) is omission
 
 
 def test_earlier_experiments_are_replaced_only_by_force_and_never_if_they_have_pages(tmp_path: Path) -> None:
     write_shop(tmp_path / "shop")
-    assert find_omission(service("shop"), NO_LINKS, tmp_path, force=False) is Omission.HAS_EXPERIMENTS
-    assert find_omission(service("shop"), NO_LINKS, tmp_path, force=True) is None
+    assert omission_below(tmp_path, service("shop"), force=False) is Omission.HAS_EXPERIMENTS
+    assert omission_below(tmp_path, service("shop"), force=True) is None
     (tmp_path / "shop" / "application.yaml").touch()
-    assert find_omission(service("shop"), NO_LINKS, tmp_path, force=True) is Omission.HAS_OWN_EXPERIMENTS
+    assert omission_below(tmp_path, service("shop"), force=True) is Omission.HAS_OWN_EXPERIMENTS
 
 
 def test_a_replaced_file_keeps_its_acceptance(tmp_path: Path) -> None:
@@ -86,42 +89,16 @@ def test_deleting_all_experiments_starts_over(tmp_path: Path) -> None:
     assert write_shop(tmp_path) == files
 
 
-@pytest.fixture
-def init_services(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[str]]:
-    """Return a function that runs `init --all` on a cluster with some services, and returns the folders' names."""
-
-    def plan_service(_: ServiceMap, options: ServiceOptions, *__: object) -> ServicePlan:
-        return ServicePlan(service(options.name), [Dependency("db", None, "a")], has_application=False)
-
-    monkeypatch.setattr(init_all, "plan_service", plan_service)
-    monkeypatch.setattr(init_all, "_try_experiments", lambda plan, _: list(plan_experiments(plan)))
-
-    def run(*names: str, force: bool = False) -> list[str]:
-        monkeypatch.setattr(init_all, "call_peer", lambda *_: replace(NO_LINKS, services=tuple(map(service, names))))
-        options = ServiceOptions("", (), (), (), (), watch_seconds=1)
-        init_all.init_all(tmp_path, options, peers="auto", output="json", force=force)
-        return sorted(folder.name for folder in tmp_path.glob("*/"))
-
-    return run
-
-
-def test_a_service_whose_folder_was_deleted_stays_excluded(
-    init_services: Callable[..., list[str]], tmp_path: Path
-) -> None:
-    assert init_services("shop", "billing") == ["billing", "shop"]
-    shutil.rmtree(tmp_path / "billing")
-    assert init_services("shop", "mail") == ["mail", "shop"]
-    assert init_services("shop", "mail", "billing", force=True) == ["mail", "shop"]
-
-    known_services = tmp_path / "known-services.txt"
-    known_services.write_text(known_services.read_text().replace("billing\n", "pay/Ledger  # never\n"))
-    assert init_services("billing", "pay/Ledger") == ["billing", "mail", "shop"]
-
-
-def test_a_service_that_may_have_been_excluded_under_0_4_0_is_left_out(
-    init_services: Callable[..., list[str]], tmp_path: Path
-) -> None:
-    write_shop(tmp_path / "shop")
-    (tmp_path / "shop" / MANIFEST_NAME).unlink()
-    assert init_services("shop", "billing") == ["shop"]
-    assert init_services("shop", "billing", "mail") == ["mail", "shop"]
+def test_a_map_yields_documents_and_omissions_without_files() -> None:
+    names = ("shop", "Shop", "sshd", "mail", "billing")
+    service_map = replace(NO_LINKS, services=tuple(map(service, names)))
+    system = plan_all_services(service_map, ServiceOptions(), {}, {"billing": Omission.EXCLUDED})
+    for plan in system.plans:
+        system.add_experiments(plan.service.name, [] if plan.service.name == "mail" else list(plan_experiments(plan)))
+    assert list(system.experiments) == ["shop"]
+    assert system.omitted == {
+        Omission.SYSTEM_PROGRAM: ["sshd"],
+        Omission.EXCLUDED: ["billing"],
+        Omission.NAME_TAKEN: ["Shop"],
+        Omission.REFUSED: ["mail"],
+    }

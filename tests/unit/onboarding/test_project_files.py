@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from raftchaos.cli.init.files import check_application_owner, set_aside, signature, signed_files, write_files
 from raftchaos.common.errors import Conflict
-from tests.support.cli import CliResult
+from raftchaos.onboarding.project_files import check_application_owner, set_aside, signature, signed_files, write_files
 
 SPEC = "spec: {application: ../application.yaml}\n"
 
@@ -41,11 +39,3 @@ def test_only_its_own_service_replaces_an_application(tmp_path: Path, experiment
     check_application_owner(tmp_path / "application.yaml", "shop")
     with pytest.raises(Conflict, match="other experiments"):
         check_application_owner(tmp_path / "application.yaml", "mail")
-
-
-def test_a_scan_does_not_replace_the_application_of_a_running_service(
-    raftchaos: Callable[..., CliResult], tmp_path: Path, experiment: Path
-) -> None:
-    result = raftchaos("init", str(tmp_path), "--force", "--url", "http://127.0.0.1:1/", "--", "true")
-    assert experiment.name in result.err
-    assert not (tmp_path / "application.yaml").exists()

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cli.init.service import ServiceOptions, _audit_note, _declare, _discovery_notes, plan_notes
-from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.experiments.resolved import AssertionKind, ResolvedOrchestration
 from raftchaos.experiments.table_cells import FaultKind
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
@@ -19,10 +17,11 @@ from raftchaos.faults.results.service_map import DependencyKind, MappedService, 
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.audit_load import audit_load
 from raftchaos.onboarding.http_request import HttpRequest
+from raftchaos.onboarding.left_out_events import LeftOut, left_out_events
+from raftchaos.onboarding.planning import ServiceOptions, plan_service
 from raftchaos.onboarding.service_experiments import PlannedExperiment, find_dependencies, plan_experiments
 from raftchaos.onboarding.service_plan import Dependency, ServicePlan
 from raftchaos.probes.spec.resolved import ProbePhase, SourcePolicy
-from tests.support.cli import CliResult
 
 APPLICATION = """
 apiVersion: raftchaos.io/v1
@@ -82,9 +81,8 @@ def test_each_protocol_gets_its_errors_after_the_milder_faults(protocol: str) ->
 
 def plan_for_ports(*protocols: str | None, http: Sequence[str] = ()) -> ServicePlan:
     """Return the plan for a dependency that has a link for each protocol."""
-    service_map = map_of(*(link("db", protocol) for protocol in protocols))
-    options = ServiceOptions(name="shop", objectives=(), optional=(), http=http, consents=(), watch_seconds=5)
-    return ServicePlan(service("c"), _declare(find_dependencies(service_map, service()), service_map, options), True)
+    service_map = replace(map_of(*(link("db", protocol) for protocol in protocols)), services=(service("c"),))
+    return plan_service(service_map, "shop", ServiceOptions(http=http), {})._replace(has_application=True)
 
 
 @pytest.mark.parametrize("protocols", [["redis"], ["https"], [None], ["http", None], ["http", "redis"]])
@@ -98,24 +96,19 @@ def test_http_that_was_observed_or_named_is_recorded(protocols: list[str | None]
     errors = planned(plan, FaultKind.ERRORS)
     assert errors.document["spec"]["steps"][0]["parameters"]["speaksHttp"] is True
     assert resolved(plan)["shop-db-errors"].steps[0].faults[0].type == "http_error"
-    assert plan_notes(plan) == []
+    assert left_out_events(plan, *plan.dependencies) == {
+        LeftOut.RESTART_WITHOUT_SUPERVISOR,
+        LeftOut.NEW_ADDRESS_WITHOUT_NAME,
+    }
 
 
 def test_http_on_only_some_ports_gets_errors_under_a_consent() -> None:
     plan = plan_for_ports(None, "http")
-    (note,) = plan_notes(plan)
-    assert "only some of its ports" in note
-    assert "--allow closeDatabaseConnections" in note
+    assert LeftOut.ERRORS_WITHOUT_CONSENT in left_out_events(plan, *plan.dependencies)
     errors = planned(plan._replace(consents=frozenset(Consent)), FaultKind.ERRORS)
     (step,) = errors.document["spec"]["steps"]
     assert (step["scenario"], "speaksHttp" in step["parameters"]) == ("http_error", False)
     assert errors.document["spec"]["safety"] == {"allow": ["closeDatabaseConnections"]}
-
-
-@pytest.mark.parametrize(("protocol", "option"), [("redis", "--allow closeDatabaseConnections"), (None, "--http db")])
-def test_advice_on_missing_errors_replaces_the_files_that_were_just_written(protocol: str | None, option: str) -> None:
-    (note,) = plan_notes(ServicePlan(service("b"), [DATABASE._replace(protocol=protocol)], True))
-    assert f"add --force {option}" in note
 
 
 def test_only_the_given_consents_are_written_and_only_where_they_are_needed() -> None:
@@ -174,25 +167,6 @@ def test_each_other_server_that_listens_is_one_dependency() -> None:
     assert find_dependencies(service_map, service()) == [Dependency("cache", "redis", "c")]
 
 
-@pytest.mark.parametrize(
-    ("arguments", "expected"),
-    [
-        ("--service shop --status 200", "add --url"),
-        ("--service shop --flow ./buy", "--flow applies only to a scan"),
-        ("--service shop -- true", "already running"),
-        ("--service shop --audit http://shop/orders /orders", "has no {record}"),
-        ("--service shop --audit http://ann@shop/{record} /orders", "first value of --audit"),
-        ("--service shop --audit http://shop/{record} ftp://shop", "second value of --audit"),
-        ("--optional redis", "--optional applies only with --service"),
-    ],
-)
-def test_options_that_do_not_fit_are_refused(
-    raftchaos: Callable[..., CliResult], arguments: str, expected: str
-) -> None:
-    result = raftchaos("init", *arguments.split())
-    assert (result.code, expected in result.err) == (2, True), result.err
-
-
 @pytest.mark.parametrize("unit", ["db\a", "${db}", "db:99999", "@1", pytest.param("db" * 200, id="long name")])
 def test_a_dependency_gets_valid_experiments_whatever_its_unit_is_called(unit: str) -> None:
     cgroups = parse_cgroups(f"0::/system.slice/{unit}.service")
@@ -204,13 +178,6 @@ def test_a_dependency_gets_valid_experiments_whatever_its_unit_is_called(unit: s
 def test_an_experiment_gets_the_environment_of_its_dependency_if_its_node_has_none() -> None:
     plan = ServicePlan(service("b"), [DATABASE._replace(server_nodes=("c",))], True, environments={"c": "prod"})
     assert {experiment.environment for experiment in resolved(plan).values()} == {"prod"}
-
-
-def test_a_worker_is_offered_the_audit() -> None:
-    worker = service("b")
-    assert "--audit" in str(_audit_note(ServicePlan(worker, [DATABASE], False)))
-    server = replace(worker, instances=(ServiceInstance(node="b", addresses=(TcpAddress("10.0.0.2", 80),)),))
-    assert _audit_note(ServicePlan(server, [DATABASE], False)) is None
 
 
 def test_every_experiment_gets_the_audit() -> None:
@@ -228,11 +195,3 @@ def test_the_audit_sends_credentials_only_to_their_application(host: str, has_cr
     spec = {"baseUrl": "https://shop.example", "headers": {"Token": {"valueFrom": "token"}}, "login": [{"path": "/"}]}
     load = audit_load(HttpRequest(f"https://{host}/orders/{{record}}", "PUT"), "/orders", spec)
     assert ("headers" in load, "login" in load) == (has_credentials, has_credentials)
-
-
-def test_open_unix_sockets_are_named() -> None:
-    assert _discovery_notes(map_of(), service()) == []
-    instance = ServiceInstance(node="b", addresses=(), unix_sockets=("/run/db.sock",))
-    (note,) = _discovery_notes(map_of(), replace(service(), instances=(instance,)))
-    assert "cannot see Unix sockets" in note
-    assert "/run/db.sock" in note

@@ -1,0 +1,42 @@
+"""Says which events a plan leaves out for each dependency, and why. `dependency_events` builds the others."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from raftchaos.faults.spec.traffic_access import Consent
+from raftchaos.onboarding.service_plan import Dependency, ServicePlan
+
+
+class LeftOut(Enum):
+    """An event that a dependency does not get, with the reason."""
+
+    ERRORS_OF_UNKNOWN_PROTOCOL = auto()
+    ERRORS_OF_UNSUPPORTED_PROTOCOL = auto()
+    ERRORS_WITHOUT_CONSENT = auto()
+    FAILOVER_WITHOUT_CONNECTIONS = auto()
+    RESTART_WITHOUT_CONSENT = auto()
+    RESTART_OF_SYSTEM_PROGRAM = auto()
+    RESTART_WITHOUT_SUPERVISOR = auto()
+    NEW_ADDRESS_WITHOUT_NAME = auto()
+
+
+def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:
+    """Return one reason for each event that a dependency does not get."""
+    reasons = set()
+    if dependency.protocol is None:
+        reasons.add(LeftOut.ERRORS_OF_UNKNOWN_PROTOCOL)
+    elif not dependency.has_error_fault:
+        reasons.add(LeftOut.ERRORS_OF_UNSUPPORTED_PROTOCOL)
+    elif Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency):
+        reasons.add(LeftOut.ERRORS_WITHOUT_CONSENT)
+    if not dependency.has_open_connections:
+        reasons.add(LeftOut.FAILOVER_WITHOUT_CONNECTIONS)
+    if not dependency.can_be_restarted:
+        is_system_program = dependency.is_system_program
+        reasons.add(LeftOut.RESTART_OF_SYSTEM_PROGRAM if is_system_program else LeftOut.RESTART_WITHOUT_SUPERVISOR)
+    elif Consent.RESTART_DEPENDENCY not in plan.consents:
+        reasons.add(LeftOut.RESTART_WITHOUT_CONSENT)
+    if dependency.host_name is None:
+        reasons.add(LeftOut.NEW_ADDRESS_WITHOUT_NAME)
+    return reasons

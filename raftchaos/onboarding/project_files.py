@@ -1,0 +1,165 @@
+"""The files that `raftchaos init` writes to a project's folder, and the rules by which it keeps the user's edits.
+
+The first line of an experiment for a running service, its *signature*, says that `init` has written it, and for which
+service.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from raftchaos.common.errors import Conflict
+from raftchaos.common.schema.errors import Problems
+from raftchaos.common.schema.yaml_loader import read_yaml
+from raftchaos.common.schema.yaml_writer import as_yaml
+from raftchaos.common.system.generated_files import GeneratedFiles, KeptFile, backup_path
+from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
+from raftchaos.onboarding.service_experiments import PlannedExperiment
+
+_SIGNATURE_PREFIX: Final = "# Written by `raftchaos init --service "
+
+
+_ACCEPTANCE_LINE: Final = re.compile(r"^ {4}raftchaos\.io/accepted: [^#\n]*\n(?: {5,}[^#\s][^#\n]*\n)*", re.MULTILINE)
+"""The annotation that accepts a failure, with its continuation lines. One with a comment does not match."""
+
+
+_EXPERIMENT_COMMENT: Final = """\
+# The `service` probe watches the instance with the fault: its answers, its processes and its work.
+# A probe with `during: [before, after]` may fail during the fault, but must recover.
+# The annotations give the experiment its place in the table of `raftchaos run`.
+# To accept that it fails, add the annotation `raftchaos.io/accepted: YOUR REASON`.
+"""
+
+
+class WrittenFiles(NamedTuple):
+    """What has become of the files of a project."""
+
+    written: list[Path]
+    kept: list[KeptFile]
+    """The files that the user has changed, and that were therefore not written."""
+    backups: Mapping[Path, Path] = {}
+    """The new path of each earlier experiment that was not written again."""
+
+
+def write_experiments(
+    folder: Path,
+    service: str,
+    experiments: Sequence[PlannedExperiment],
+    other_texts: Mapping[Path, str],
+    *,
+    force: bool,
+) -> WrittenFiles:
+    """Write a service's experiments and other files. A replaced file keeps its acceptance.
+
+    Raises:
+        Conflict: Files would be replaced without `force`.
+    """
+    earlier_files = signed_files(folder, service)
+    texts = dict(other_texts)
+    for experiment in experiments:
+        # The detour through JSON keeps YAML from writing anchors for shared values.
+        document = json.loads(json.dumps(experiment.document))
+        file = folder / "experiments" / experiment.file_name
+        if file in earlier_files and (acceptance := read_acceptance(file)):
+            document["metadata"]["annotations"][ACCEPTED_ANNOTATION] = acceptance
+        texts[file] = signature(service, file) + _EXPERIMENT_COMMENT + as_yaml([document])
+    check_overwrite(texts, force)
+    files = write_files(folder, texts)
+    backups = {}
+    for file in sorted(set(earlier_files) - set(texts)):
+        # It may hold a consent that the user has withdrawn, or edits for a dependency that was idle this time.
+        backups[file] = set_aside(file)
+        project_files(folder).forget(file)
+    return files._replace(backups=backups)
+
+
+def write_files(folder: Path, texts: Mapping[Path, str]) -> WrittenFiles:
+    """Write the files of a project that the user has not changed.
+
+    An experiment that the user has deleted stays deleted, unless all of these are gone and the user is starting over.
+    """
+    generated = project_files(folder)
+    experiments = [file for file in texts if file.parent != folder]
+    is_starting_over = not any(file.exists() for file in experiments)
+    written = []
+    for file, text in texts.items():
+        if generated.write(file, text, may_restore=is_starting_over or file not in experiments):
+            written.append(file)
+    return WrittenFiles(written, generated.kept)
+
+
+def check_overwrite(files: Iterable[Path], force: bool) -> None:
+    """Raise `Conflict` if one of the files exists, unless `force` is set."""
+    existing = [str(file) for file in files if file.exists()]
+    if existing and not force:
+        raise Conflict(
+            f"`init` would overwrite {', '.join(existing)}",
+            hint="name another folder, or add --force to replace those that you have not edited",
+        )
+
+
+def signature(service: str, file: Path) -> str:
+    """Return the first line of an experiment for a running service. It names the file, so a copy is the user's own."""
+    return f"{_service_prefix(service)} With --force, that replaces {file.name}.\n"
+
+
+def signed_files(folder: Path, service: str) -> list[Path]:
+    """Return the experiments in a project's folder that an earlier `init` has written for a running service."""
+    return [file for file, text in _read_experiments(folder).items() if text.startswith(signature(service, file))]
+
+
+def has_signed_files(folder: Path) -> bool:
+    """Return whether `init` has written experiments for any running service to a project's folder."""
+    return any(text.startswith(_SIGNATURE_PREFIX) for text in _read_experiments(folder).values())
+
+
+def read_acceptance(file: Path) -> str | None:
+    """Return the reason for which an experiment's file accepts a failure, or None if it has none or is unreadable."""
+    documents = read_yaml(file.read_text(encoding="utf-8-sig", errors="replace"), str(file), Problems())
+    match documents[0].as_typed(lambda _: True) if documents else None:
+        case {"metadata": {"annotations": {**annotations}}}:
+            reason = annotations.get(ACCEPTED_ANNOTATION)
+            return reason if isinstance(reason, str) else None
+    return None
+
+
+def check_application_owner(application: Path, service: str | None) -> None:
+    """Raise `Conflict` if only another service's experiments use this file: they would judge the wrong requests.
+
+    Args:
+        application: The Application document that is about to be written.
+        service: The running service that it will describe, or None for a service that is scanned.
+    """
+    users = {file: text for file, text in _read_experiments(application.parent).items() if application.name in text}
+    if service is None:
+        is_own = not any(text.startswith(_SIGNATURE_PREFIX) for text in users.values())
+    else:
+        is_own = any(text.startswith(_service_prefix(service)) for text in users.values())
+    if users and not is_own:
+        raise Conflict(
+            f"{application} holds the requests of other experiments, such as {min(users)}",
+            hint="name another folder after `init`, or remove those experiments",
+        )
+
+
+def set_aside(file: Path) -> Path:
+    """Rename an experiment so that it no longer runs with its folder, and return its new path."""
+    return file.rename(backup_path(file))
+
+
+def project_files(folder: Path) -> GeneratedFiles:
+    """Return the writer of a project's files. An acceptance is no edit, because `init` carries it over."""
+    return GeneratedFiles(folder, normalize=lambda text: _ACCEPTANCE_LINE.sub("", text))
+
+
+def _service_prefix(service: str) -> str:
+    return f"{_SIGNATURE_PREFIX}{json.dumps(service)}`."
+
+
+def _read_experiments(folder: Path) -> dict[Path, str]:
+    files = sorted(folder.glob("experiments/*.yaml"))
+    return {file: file.read_text(encoding="utf-8", errors="replace") for file in files if file.is_file()}

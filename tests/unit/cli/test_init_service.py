@@ -1,0 +1,150 @@
+"""Tests of the commands `raftchaos init --service` and `--all`, and of their notes."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.cli.init import all_services as init_all
+from raftchaos.cli.init import service as init_service
+from raftchaos.cli.init.service import _audit_note, accepted_experiments, discovery_notes, plan_notes
+from raftchaos.common.network.tcp_address import TcpAddress
+from raftchaos.common.system.generated_files import MANIFEST_NAME
+from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.faults.results.service_map import MappedService, ServiceInstance, ServiceMap
+from raftchaos.onboarding.dry_runs import DryRunResult, RefusedExperiment
+from raftchaos.onboarding.planning import ServiceOptions
+from raftchaos.onboarding.project_files import signature, write_experiments, write_files
+from raftchaos.onboarding.service_experiments import plan_experiments
+from raftchaos.onboarding.service_plan import Dependency, ServicePlan
+from raftchaos.verdicts.results.tasks import RefusalView
+from tests.support.cli import CliResult
+
+NO_LINKS = ServiceMap(watched_seconds=5, services=(), links=(), nodes=(), missing_nodes=())
+DATABASE = Dependency("db", "postgresql", "b")
+
+
+def service(nodes: str = "bc", name: str = "shop") -> MappedService:
+    instances = tuple(ServiceInstance(node=node, addresses=()) for node in nodes)
+    return MappedService(name=name, kind=ServiceKind.UNIT, aliases=(), instances=instances)
+
+
+def notes_about(dependency: Dependency) -> list[str]:
+    return plan_notes(ServicePlan(service(), [dependency], True))
+
+
+@pytest.fixture
+def init_services(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[str]]:
+    """Return a function that runs `init --all` on a cluster with some services, and returns the folders' names."""
+    monkeypatch.setattr(init_all, "read_environments", lambda _: {})
+    monkeypatch.setattr(init_all, "accepted_experiments", lambda plan, *_: list(plan_experiments(plan)))
+
+    def run(*names: str, force: bool = False) -> list[str]:
+        service_map = replace(NO_LINKS, services=tuple(service(name=name) for name in names))
+        monkeypatch.setattr(init_all, "discover_services", lambda *_: service_map)
+        init_all.init_all(tmp_path, ServiceOptions(), watch_seconds=1, peers="auto", output="json", force=force)
+        return sorted(folder.name for folder in tmp_path.glob("*/"))
+
+    return run
+
+
+def test_a_service_whose_folder_was_deleted_stays_excluded(
+    init_services: Callable[..., list[str]], tmp_path: Path
+) -> None:
+    assert init_services("shop", "billing") == ["billing", "shop"]
+    shutil.rmtree(tmp_path / "billing")
+    assert init_services("shop", "mail") == ["mail", "shop"]
+    assert init_services("shop", "mail", "billing", force=True) == ["mail", "shop"]
+
+    known_services = tmp_path / "known-services.txt"
+    known_services.write_text(known_services.read_text().replace("billing\n", "pay/Ledger  # never\n"))
+    assert init_services("billing", "pay/Ledger") == ["billing", "mail", "shop"]
+
+
+def test_a_service_that_may_have_been_excluded_under_0_4_0_is_left_out(
+    init_services: Callable[..., list[str]], tmp_path: Path
+) -> None:
+    experiments = list(plan_experiments(ServicePlan(service(), [DATABASE], False)))
+    write_experiments(tmp_path / "shop", "shop", experiments, {}, force=True)
+    (tmp_path / "shop" / MANIFEST_NAME).unlink()
+    assert init_services("shop", "billing") == ["shop"]
+    assert init_services("shop", "billing", "mail") == ["mail", "shop"]
+
+
+def test_a_scan_does_not_replace_the_application_of_a_running_service(
+    raftchaos: Callable[..., CliResult], tmp_path: Path
+) -> None:
+    experiment = tmp_path / "experiments" / "1-shop-db-slow.yaml"
+    write_files(tmp_path, {experiment: signature("shop", experiment) + "spec: {application: ../application.yaml}\n"})
+    result = raftchaos("init", str(tmp_path), "--force", "--url", "http://127.0.0.1:1/", "--", "true")
+    assert experiment.name in result.err
+    assert not (tmp_path / "application.yaml").exists()
+
+
+@pytest.mark.parametrize(("protocol", "option"), [("redis", "--allow closeDatabaseConnections"), (None, "--http db")])
+def test_advice_on_missing_errors_replaces_the_files_that_were_just_written(protocol: str | None, option: str) -> None:
+    (note,) = plan_notes(ServicePlan(service("b"), [DATABASE._replace(protocol=protocol)], True))
+    assert f"add --force {option}" in note
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ("--service shop --status 200", "add --url"),
+        ("--service shop --flow ./buy", "--flow applies only to a scan"),
+        ("--service shop -- true", "already running"),
+        ("--service shop --audit http://shop/orders /orders", "has no {record}"),
+        ("--service shop --audit http://ann@shop/{record} /orders", "first value of --audit"),
+        ("--service shop --audit http://shop/{record} ftp://shop", "second value of --audit"),
+        ("--optional redis", "--optional applies only with --service"),
+    ],
+)
+def test_options_that_do_not_fit_are_refused(
+    raftchaos: Callable[..., CliResult], arguments: str, expected: str
+) -> None:
+    result = raftchaos("init", *arguments.split())
+    assert (result.code, expected in result.err) == (2, True), result.err
+
+
+def test_a_worker_is_offered_the_audit() -> None:
+    worker = service("b")
+    assert "--audit" in str(_audit_note(ServicePlan(worker, [DATABASE], False)))
+    server = replace(worker, instances=(ServiceInstance(node="b", addresses=(TcpAddress("10.0.0.2", 80),)),))
+    assert _audit_note(ServicePlan(server, [DATABASE], False)) is None
+
+
+def test_open_unix_sockets_are_named() -> None:
+    assert discovery_notes(NO_LINKS, service()) == []
+    instance = ServiceInstance(node="b", addresses=(), unix_sockets=("/run/db.sock",))
+    (note,) = discovery_notes(NO_LINKS, replace(service(), instances=(instance,)))
+    assert "cannot see Unix sockets" in note
+    assert "/run/db.sock" in note
+
+
+def test_plain_http_needs_no_note() -> None:
+    assert notes_about(DATABASE._replace(protocol="http", speaks_http=True)) == []
+
+
+def test_http_on_only_some_ports_is_explained() -> None:
+    (note,) = notes_about(DATABASE._replace(protocol="http"))
+    assert "only some of its ports" in note
+    assert "--allow closeDatabaseConnections" in note
+
+
+@pytest.mark.parametrize("protocol", ["redis", "postgresql", "mysql"])
+def test_what_a_failover_lacks_is_named(protocol: str) -> None:
+    dependency = DATABASE._replace(protocol=protocol)
+    assert any("read-only" in note for note in notes_about(dependency))
+    assert any("no failover" in note for note in notes_about(dependency._replace(has_open_connections=False)))
+
+
+def test_refused_experiments_are_named(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    refusal = RefusalView("refused", "no", "ask")
+    refused = [RefusedExperiment("slow", refusal, False), RefusedExperiment("failover", refusal, True)]
+    monkeypatch.setattr(init_service, "call_peer", lambda *_: DryRunResult([], refused, set()))
+    accepted_experiments(ServicePlan(service(), [DATABASE], False), None, "auto")
+    assert capsys.readouterr().err == "note: left out slow: no; ask\nnote: left out a step of failover: no; ask\n"
