@@ -1,10 +1,10 @@
 """raftchaos: chaos engineering with a cluster of equal peers.
 
-An *experiment* is a document that says which faults to inject, where, and for how long, and which expectations the
-service must still meet. Any *peer* (a raftchaos server) can accept an experiment, which then becomes a *task*. The
-peers agree on the task through a Raft log, inject its faults on their own machines, probe the service, and reach a
-*verdict*. A peer keeps faults active only while it holds a *lease*, a short-lived permission from the Raft leader. If
-the peer dies, a watchdog process called the *reaper* reverts the faults.
+An experiment is a document that says which faults to inject, where, and for how long, and which expectations the
+service must still meet. Any peer (a raftchaos server) can accept an experiment, which then becomes a task. The peers
+agree on the task through a Raft log, inject its faults on their own machines, probe the service, and reach a verdict. A
+peer keeps faults active only while it holds a lease, a short-lived permission from the Raft leader. If the peer dies, a
+watchdog process called the reaper reverts the faults.
 
 To use raftchaos from Python, start with one of these:
 

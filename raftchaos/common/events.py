@@ -1,7 +1,7 @@
 """The events of a cluster.
 
-Events are derived from *commands*, the entries of the replicated log. Every peer (member of the cluster) therefore
-reports the same sequence.
+Events are derived from the commands of the replicated log. Every peer (member of the cluster) therefore reports the
+same sequence.
 """
 
 from __future__ import annotations

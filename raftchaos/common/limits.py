@@ -2,15 +2,6 @@
 
 A constant that only one module needs is defined in that module. Times are in seconds unless the name gives another
 unit. Names that end in `_BYTES` are sizes, and names that end in `_LENGTH` are string lengths.
-
-- A *node* is a peer as the cluster records it. A peer has a *main process* and
-  several child processes. One of these, the *proxy process*, runs all of the peer's proxies.
-- A node keeps faults active only while it holds a *lease*, a short-lived permission from the Raft leader.
-- The *reaper* is the watchdog process that reverts faults, using the records in the *undo journal*.
-- The *analyst* is the child process that records and analyzes metrics. It receives *traffic buckets*, each of which
-  summarizes the requests of one short interval.
-- A *halt* is an emergency stop of all faults, and a *freeze* is a period in which no experiment may start.
-- A *probe* is a repeated health check, and a *load* is traffic that raftchaos itself sends to a service.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """The resolved form of an experiment, in which every name is looked up and every default is filled in.
 
 Users write documents, but the replicated log stores a `ResolvedOrchestration`, and all scheduling decisions are based
-on that record. The record contains the complete parameters of each fault, so a *node* needs no other document to run
-the experiment. Values that are out of range are rejected when a record is decoded (see
-`raftchaos.common.records.record`).
+on that record. The record contains the complete parameters of each fault, so a node needs no other document to run the
+experiment. Values that are out of range are rejected when a record is decoded (see `raftchaos.common.records.record`).
 
 A *safeguard* is a built-in protection that an experiment can switch off.
 """

@@ -1,7 +1,6 @@
 """The replicated state of schedules and freezes.
 
-A *schedule* starts an experiment automatically, and each such execution is a task. A *freeze* is a period in which the
-cluster accepts no tasks.
+Each execution of a schedule is a task.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
 """The duties of the Raft leader: renewing leases, marking silent nodes as failed, and running the planner.
 
-An *incarnation* is a number that changes whenever a peer restarts.
-
-The *planner* computes the commands that advance the tasks. It consults the *evaluator*, which assesses the *samples*:
-the results of the service checks that the nodes perform. Both run in threads (see `term_planner`).
+The planner computes the commands that advance the tasks. It consults the *evaluator*, which assesses the nodes'
+samples. Both run in threads (see `term_planner`).
 
 Nodes send pings, and the leader renews their leases with pongs. Before it sends pongs, the leader confirms with a
 majority that it still leads. This confirmation is called a *round*, and one round serves all waiting pings.

@@ -1,8 +1,4 @@
-"""The cron scheduler, which starts the tasks of schedules when they are due.
-
-A *schedule* runs an experiment at recurring times. Each such time is a *firing*, and each execution of the experiment
-is a task.
-"""
+"""The cron scheduler, which starts the tasks of schedules when they are due."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """Timing data: when a service called its dependencies, and when requests to the service were in progress.
 
-A *dependency* is a server behind a proxy. A *call* is one round trip to it, whatever the protocol: an HTTP request, a
-query, or a pipeline of commands. `raftchaos.verdicts.evaluation.baseline.call_attribution` compares the two kinds of
-data.
+A call is one round trip to a dependency, whatever the protocol: an HTTP request, a query, or a pipeline of commands.
+`raftchaos.verdicts.evaluation.baseline.call_attribution` compares the two kinds of data.
 
 Times are in milliseconds. They are on the boot clock when they are recorded, and on the clock of the replicated log
 when they are sent to the leader.

@@ -1,7 +1,6 @@
 """The ways in which a probe, a hook, a load request, or a write audit can fail.
 
-A *probe* is a repeated check of a service's health, and a *hook* is an action before or after the faults. A *write
-audit* is a check in which a load writes numbered records to a data *store*, and reads them back after the faults.
+The *store* of a write audit is where its load writes the numbered records.
 
 Each kind of failure is a frozen struct whose fields hold the details. A stable `code` identifies the kind in the
 replicated log and in JSON. There are two families:

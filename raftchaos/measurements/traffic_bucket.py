@@ -1,9 +1,9 @@
 """Traffic buckets: the events of one time interval, aggregated into counts and latency histograms.
 
-An *event* is a request or another occurrence, such as a rate limit being hit. A bucket counts events by *dimension*
+An *event* is a request or another occurrence, such as a rate limit being hit. A bucket counts events by dimension
 (type, endpoint, status and so on) and holds a latency histogram per endpoint. The data plane (the proxy process)
-produces one bucket per second. The main process forwards each encoded bucket unchanged to the *analyst* (the process
-that records metrics), which adds the buckets up. Nodes also exchange recorded traffic in the form of buckets.
+produces one bucket per second. The main process forwards each encoded bucket unchanged to the analyst, which adds the
+buckets up. Nodes also exchange recorded traffic in the form of buckets.
 
 `BucketClock` converts the timestamps of another process's buckets to the clock of the replicated log.
 """

@@ -4,7 +4,7 @@ Each peer writes its own trail, with a record for each audited command of the Ra
 are applied. A worker thread writes them a few times per second, so that nothing waits for the disk. If the peer is
 killed while records are still queued, it recreates them at its next start, when it replays the Raft log.
 
-Each line of a file is either a record or a *gap*, which marks records that are permanently lost. Records are lost if
+Each line of a file is either a record or a gap, which marks records that are permanently lost. Records are lost if
 writing them fails, or if a snapshot replaces their part of the Raft log before they are written.
 """
 

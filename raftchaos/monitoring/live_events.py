@@ -2,7 +2,7 @@
 
 The metrics are the number of events of each type, the durations of tasks and steps, and the number of failed steps.
 
-A *slot* is a place where a step must be executed, usually a node. A slot has several runs if the step is retried.
+A slot has several runs if the step is retried.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Decides whether this peer *rests*, and lets its background loops run rarely or not at all while it does.
+"""Decides whether this peer rests, and lets its background loops run rarely or not at all while it does.
 
 An observer rests while it is healthy and takes part in no task. It then holds no lease, and pings only to show that it
 is alive. A voter never rests, because the cluster must notice its failure promptly.

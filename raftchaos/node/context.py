@@ -1,7 +1,6 @@
 """The context that all components of a peer share: its identity and its access to the cluster.
 
-An *incarnation* is a number that identifies one start of the peer. The *registry* is the list of peers in the
-replicated state, and each of its entries is a `Node`.
+Each entry of the node registry is a `Node`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""The data directory of a peer: its exclusive lock, and the identity that is stored in it.
-
-An *incarnation* is a number that identifies one start of the peer. A member of the cluster is either a *voter*, which
-takes part in Raft elections, or an *observer*, which only receives the log.
-"""
+"""The data directory of a peer: its exclusive lock, and the identity that is stored in it."""
 
 from __future__ import annotations
 

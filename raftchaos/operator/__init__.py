@@ -1,9 +1,9 @@
 """The Kubernetes operator, which runs the experiments that are defined as custom resources.
 
 The operator is a client of the *cluster*, which here always means the group of running raftchaos instances (peers), not
-Kubernetes. The operator submits each ChaosOrchestration *resource* to the cluster as a single task or a
-*schedule* (recurring executions), and mirrors the progress into the resource's status. The operator keeps no state of
-its own. A finalizer keeps a resource from being deleted before its faults are reverted.
+Kubernetes. The operator submits each ChaosOrchestration resource to the cluster as a single task or a schedule, and
+mirrors the progress into the resource's status. The operator keeps no state of its own. A finalizer keeps a resource
+from being deleted before its faults are reverted.
 
 - `main` starts the components, and `controller` runs the reconciliation loop.
 - `reconcile` chooses the next action for a resource, and `schedules` handles the resources that have a schedule.

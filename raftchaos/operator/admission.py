@@ -3,8 +3,7 @@
 It is a mutating webhook, because only mutating webhooks run before the API server validates a resource against its
 schema. Users therefore see all problems at once, with the same messages as from `raftchaos validate`.
 
-The *applied-by annotation* is a signed record of the user who last changed a resource's spec. A *scenario* is a
-reusable set of faults to which an experiment can refer.
+The *applied-by annotation* is a signed record of the user who last changed a resource's spec.
 """
 
 from __future__ import annotations

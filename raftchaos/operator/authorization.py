@@ -6,8 +6,6 @@ with an HMAC. The HMAC key is the secret part of the webhook's URL path. The raf
 only Kubernetes administrators can read it.
 
 `ExperimentAuthorizer` asks the API server whether the recorded user may affect the experiment's pods and nodes.
-
-A *scenario* is a reusable set of faults to which an experiment can refer.
 """
 
 from __future__ import annotations

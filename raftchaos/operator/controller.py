@@ -1,8 +1,8 @@
 """The operator's reconciliation loop, which repeatedly performs the next action that each resource needs.
 
-"The cluster" means the raftchaos peers, not Kubernetes. The cluster runs a ChaosOrchestration resource as a task (one
-execution) or a *schedule* (recurring executions). A task must be submitted before the resource's *start deadline*,
-which is `START_DEADLINE_SECONDS` after the resource was created.
+"The cluster" means the raftchaos peers, not Kubernetes. The cluster runs a ChaosOrchestration resource as a task or a
+schedule. A task must be submitted before the resource's *start deadline*, which is `START_DEADLINE_SECONDS` after the
+resource was created.
 
 If an action fails, the resource stays unchanged, so a later pass chooses the same action again. The loop can rebuild
 all its state from the resources, so it is safe to kill the operator at any moment.

@@ -1,7 +1,4 @@
-"""Converts Kubernetes resources into the documents that `raftchaos run` accepts, and fetches their scenarios.
-
-A *scenario* is a reusable set of faults to which the steps of an experiment can refer by name.
-"""
+"""Converts Kubernetes resources into the documents that `raftchaos run` accepts, and fetches their scenarios."""
 
 from __future__ import annotations
 

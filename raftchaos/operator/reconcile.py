@@ -1,8 +1,7 @@
 """Chooses the operator's next action for a ChaosOrchestration resource.
 
 The choice is level-triggered: it depends only on the resource's current state and the time, never on the event that
-caused that state. "The cluster" means the raftchaos peers, which run the resource as a single task or a
-*schedule* (recurring executions).
+caused that state. "The cluster" means the raftchaos peers, which run the resource as a single task or a schedule.
 """
 
 from __future__ import annotations

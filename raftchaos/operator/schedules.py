@@ -1,7 +1,6 @@
 """Reconciles the Kubernetes resources that have a schedule.
 
-"The cluster" means the raftchaos peers, which store each schedule and start its tasks. A *firing* is an occasion on
-which a schedule was due to start a task.
+"The cluster" means the raftchaos peers, which store each schedule and start its tasks.
 """
 
 from __future__ import annotations

@@ -1,10 +1,8 @@
 """Validates and analyzes the experiments and scenarios in Kubernetes resources.
 
-A *scenario* is a reusable set of faults to which an experiment can refer.
-
 Any user who may create a resource could write one that takes very long to parse. Parsing therefore runs in worker
-processes (`ValidatorPool`), which are killed if they exceed a time limit. Each *caller*, a user
-or a namespace, can have only one document parsed at a time.
+processes (`ValidatorPool`), which are killed if they exceed a time limit. Each caller, a user or a namespace, can have
+only one document parsed at a time.
 """
 
 from __future__ import annotations

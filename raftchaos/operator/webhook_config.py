@@ -5,7 +5,7 @@ The API server authenticates the operator by its certificate. Each replica of th
 certificate and adds it to the webhook's `caBundle`. The certificate is not signed by the CA of the raftchaos peers,
 because raftchaos clients would then trust the operator as if it were a peer.
 
-The operator authenticates the API server by the *key*, a secret in the webhook's URL path.
+The operator authenticates the API server by the key, a secret in the webhook's URL path.
 """
 
 from __future__ import annotations

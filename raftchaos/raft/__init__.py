@@ -5,6 +5,7 @@ of Ongaro's dissertation ("Consensus: Bridging Theory and Practice", 2014), and 
 
 - A *learner* is a peer that is catching up in order to become a member. PySyncObj calls an observer a read-only node.
 - The *configuration* lists the voters and observers. The newest configuration in the log applies, committed or not.
+- A *tick* is one pass in which a node does all its pending work.
 - The *journal* holds the log, the latest snapshot and the *hard state* (term and vote). An entry is *stable* once it
   has been synced to this peer's disk.
 - A *correction* checks or rewrites one of PySyncObj's messages to enforce a Raft rule that the library would break.

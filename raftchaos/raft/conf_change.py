@@ -1,7 +1,6 @@
 """Coroutines that add, demote or remove Raft members, or transfer the leadership, and wait for the outcome.
 
-A member is either a *voter*, or an *observer* that receives the log but does not vote. A *learner* is a peer that
-receives the log in order to catch up before it becomes a member. Timeouts are in seconds.
+Timeouts are in seconds.
 """
 
 from __future__ import annotations

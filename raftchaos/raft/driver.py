@@ -1,7 +1,6 @@
 """Runs a `RaftNode` on the event loop, without polling.
 
-A *tick* is one pass in which the node does all its pending work. The driver runs one tick for each batch of events, and
-one for each timeout. The node's *journal* is its log on disk.
+The driver runs one tick for each batch of events, and one for each timeout.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The format of Raft log entries, and the cluster configuration (list of members) that is derived from them.
 
 The payload of an entry is one byte that identifies its kind, followed by msgpack. The Raft library PySyncObj defines
-three kinds. The library does not record *observers* (members that do not vote), so raftchaos defines a fourth kind that
-adds and removes them. The library replicates entries of the fourth kind but otherwise ignores them.
+three kinds. The library does not record observers, so raftchaos defines a fourth kind that adds and removes them. The
+library replicates entries of the fourth kind but otherwise ignores them.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
 """A peer's replica of the Raft log, through which the other packages of a running peer use Raft.
 
-"The node" is the peer's `RaftNode`, which runs the Raft algorithm. A *tick* is one pass in which the node does its
-pending work. The *journal* holds the log, the snapshot and the vote on disk.
+"The node" is the peer's `RaftNode`, which runs the Raft algorithm.
 
-Each member of the cluster is either a *voter* or an *observer*. An observer receives the log but does not vote.
 *Application messages* are messages that other packages send over the Raft connections.
 """
 

@@ -1,7 +1,6 @@
 """The views of a `RaftNode` that other packages read: its status, its quorum and its metrics.
 
-Each peer runs one `RaftNode`. An *observer* is a member that does not vote. A *configuration* is the list of members as
-of some log entry. A voter is *recovering* while it catches up after a loss of data, and cannot vote during that time.
+Each peer runs one `RaftNode`.
 """
 
 from __future__ import annotations

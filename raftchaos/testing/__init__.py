@@ -1,6 +1,6 @@
 """Fault injection for the test suites of other programs: the implementation of the pytest fixture `raftchaos`.
 
-A test opens *proxies* in front of its program's dependencies and injects *faults* with context managers. Each fault is
+A test opens *proxies* in front of its program's dependencies and injects faults with context managers. Each fault is
 submitted as an ordinary chaos experiment to a local peer when the `with` block begins. The experiment is cancelled when
 the block ends. Tests need no event loop.
 

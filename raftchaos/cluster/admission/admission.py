@@ -4,9 +4,8 @@ Everything that can be known in advance is checked here, so that a task that can
 instead of waiting for its deadline. Admission also reserves space for the task's worst-case size in a snapshot, which
 keeps the replicated state bounded.
 
-A run's *effects* are counters of what its faults did. A node's *capabilities* are the fault types and proxies that it
-offers. A *rollout* is a task that extends its faults to more nodes in stages. Experiments are refused during a *halt*
-(an emergency stop) or a *freeze* (a scheduled period without experiments).
+A node's *capabilities* are the fault types and proxies that it offers. Experiments are refused during a halt or a
+freeze.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Enforces the blast radius: decides whether one more run may start, given the faults that may be active.
 
-The *blast radius* is the set of nodes, pods and targets that may be affected at the same time. A run is *live* while
-its faults may be active or may become active. A fault's *matcher* selects the traffic that the fault affects.
+A fault's *matcher* selects the traffic that the fault affects.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Estimates a task's progress for progress bars and metrics. No decision depends on the estimate.
 
-A task may repeat its steps in several *iterations*. A step has one *slot* for each node that it needs. A slot may need
-more than one run, for example after a failure or a pause. These runs are the slot's *attempts*.
+A slot may need more than one run, for example after a failure or a pause.
 """
 
 from __future__ import annotations

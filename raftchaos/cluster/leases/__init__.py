@@ -1,21 +1,18 @@
 """The lease protocol, which ensures that a node's faults are reverted before the cluster declares the node failed.
 
-A *lease* permits a node to keep faults active for a limited time without hearing from the leader (Gray and Cheriton,
-1989). A node renews its lease by sending a *ping*. The leader replies with a *pong* after a *confirmation round*, in
-which a quorum confirms that the leader has not been replaced.
+A node renews its lease (Gray and Cheriton, 1989) by sending a *ping*. The leader replies with a *pong* after a
+*confirmation round*, in which a quorum confirms that the leader has not been replaced.
 
 - The lease ends `limits.LEASE_SECONDS` after the node sent the most recent ping that received a pong. The node then has
   `limits.REVERT_BUDGET` seconds to revert its faults.
 - The leader declares the node failed `limits.NODE_FAILURE_TIMEOUT` seconds after receiving the last ping that was
   eligible for a pong. From then on, the node is *fenced*: its pings are not answered until the node has learned that it
   was declared failed.
-- An observer that takes part in no task *rests* (see `participants`). It holds no lease, pings every
+- An observer that takes part in no task rests (see `participants`). It holds no lease, pings every
   `limits.RESTING_PING_INTERVAL` seconds, and is declared failed after `limits.RESTING_FAILURE_TIMEOUT` seconds. Waiting
   longer is always safe, so the two sides need not agree on the moment at which a rest begins or ends.
 
-Each side measures durations on its own boot clock (CLOCK_BOOTTIME), so clocks need not be synchronized. An
-*incarnation* lasts from one start of a node's process until its exit. An *epoch* is one uninterrupted lease within an
-incarnation.
+Each side measures durations on its own boot clock (CLOCK_BOOTTIME), so clocks need not be synchronized.
 
 `node_lease` is the node's side and `leader_leases` is the leader's. Both are state machines without I/O, which
 `raftchaos.node.agent` drives. Other components read the lease through `interface`.

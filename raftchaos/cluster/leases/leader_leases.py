@@ -1,9 +1,5 @@
 """The leader's side of the lease protocol: a failure detector with fencing, valid for one Raft term.
 
-A *lease* permits a node to keep faults active for a limited time. The node renews its lease with a *ping*. The leader
-answers with a *pong* after a *confirmation round*, in which a quorum confirms the leadership. An *incarnation* is one
-start of a node. A run is *live* while its faults may be active.
-
 The leader does not store when leases end. It only records the arrival time of each node's last *answerable* ping, that
 is, the last ping that was eligible for a pong. The node's lease ends at most `limits.LEASE_SECONDS` after that ping was
 sent. `limits.NODE_FAILURE_TIMEOUT` covers both the lease and the time needed to revert faults. Once that timeout has
@@ -11,7 +7,7 @@ passed since the ping arrived, the node's faults are therefore certain to be rev
 command `NodeFailed`, and the node is *fenced*: its pings are not answered until the node itself has applied the
 command.
 
-A node that may *rest* pings rarely, and gets `limits.RESTING_FAILURE_TIMEOUT` instead. When its rest must end, the
+A node that may rest pings rarely, and gets `limits.RESTING_FAILURE_TIMEOUT` instead. When its rest must end, the
 shorter timeout counts from that moment, because the node pings often only from then on.
 
 A new leader needs no state from its predecessors. Every ping that an earlier leader answered was sent before the latest

@@ -1,10 +1,9 @@
 """The node's side of the lease protocol, in which only contact with a quorum renews the lease.
 
-A *lease* permits the node to keep faults active for a limited time. The node sends *pings* to the leader and records
-when it sent each one. The leader's reply, a *pong*, proves that the leader had a quorum after the ping arrived. No
-leader is allowed to declare the node failed until that ping is `limits.NODE_FAILURE_TIMEOUT` seconds old. That timeout
-covers two periods: the node may keep faults active until the ping is `limits.LEASE_SECONDS` old, and then has
-`limits.REVERT_BUDGET` seconds to revert them.
+The node sends pings to the leader and records when it sent each one. The leader's reply, a pong, proves that the leader
+had a quorum after the ping arrived. No leader is allowed to declare the node failed until that ping is
+`limits.NODE_FAILURE_TIMEOUT` seconds old. That timeout covers two periods: the node may keep faults active until the
+ping is `limits.LEASE_SECONDS` old, and then has `limits.REVERT_BUDGET` seconds to revert them.
 
 All times are in seconds of this machine's boot clock, and are never compared with the clock of another machine.
 """

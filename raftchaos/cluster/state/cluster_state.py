@@ -2,8 +2,6 @@
 
 A published state is never modified, and publishing a new one sets a single reference. Readers therefore need no lock,
 and may keep a state for as long as they like.
-
-A *notice* is a notification for an external receiver.
 """
 
 from __future__ import annotations

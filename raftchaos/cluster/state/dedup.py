@@ -7,7 +7,7 @@ A request ID has three parts:
 
 1. The ID of the proposing node's data directory. The node's name would not be unique, because a new node can take the
    name of a removed node while the removed node's last proposals are still uncommitted.
-2. The node's *incarnation*, a number that increases with each start, so that IDs are not reused after a restart.
+2. The node's incarnation, so that IDs are not reused after a restart.
 3. A counter.
 
 The only exception is a request that submits a task. Its request ID is derived from the task's ID alone.

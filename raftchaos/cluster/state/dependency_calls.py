@@ -1,8 +1,7 @@
 """How the requests of a probe or load use the dependencies of a service.
 
-A *dependency* is a server that the service calls through a proxy, and is identified by the name of that proxy.
-*Background* calls are those that the service makes regardless of the probed requests, such as the polling of a job
-queue. `raftchaos.verdicts.evaluation.baseline.call_attribution` tells the two apart.
+A dependency is identified by the name of its proxy. `raftchaos.verdicts.evaluation.baseline.call_attribution` tells the
+calls that the requests cause from background calls, such as the polling of a job queue.
 """
 
 from __future__ import annotations

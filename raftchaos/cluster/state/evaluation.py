@@ -1,7 +1,4 @@
-"""The results of evaluating the service under test, which the cluster's leader stores in the replicated state.
-
-A *traffic probe* evaluates observed requests instead of sending its own.
-"""
+"""The results of evaluating the service under test, which the cluster's leader stores in the replicated state."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""Notices: notifications for receivers outside the cluster. The replicated state keeps each until it is delivered.
-
-A task ends with a *verdict*, such as passed or failed.
-"""
+"""Notices: notifications for receivers outside the cluster. The replicated state keeps each until it is delivered."""
 
 from __future__ import annotations
 

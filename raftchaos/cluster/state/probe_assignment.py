@@ -1,8 +1,6 @@
 """Assigns each probe and load to the nodes that run it.
 
-A *probe* is a repeated check of a service, and a *load* is traffic that raftchaos generates. Both belong to a task,
-whose *targets* are the nodes that get its faults. The assignment is a function of the replicated state, so all nodes
-agree on it without exchanging messages.
+The assignment is a function of the replicated state, so all nodes agree on it without exchanging messages.
 """
 
 from __future__ import annotations

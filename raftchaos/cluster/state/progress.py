@@ -1,8 +1,7 @@
 """The progress of a task, derived from its runs.
 
-A *slot* is the work that one node does for a step. A slot has at most one unfinished run, and the successive runs of a
-slot are its *attempts*. A task may repeat its steps, and each such *iteration* has its own slots. The number of slots
-depends on the task's coordination mode:
+A slot has at most one unfinished run. Each iteration of a task has its own slots. The number of slots depends on the
+task's coordination mode:
 
 - In the modes `parallel` and `sequential`, a step has one slot for each target node.
 - In the mode `leaderAssigned`, a step has a single slot.
@@ -12,8 +11,6 @@ The leader plans a run, and a node then *requests* permission to start it. A run
 requests it. A run is *cut short* if the task is paused or the targeted process or pod is replaced. The attempt that
 follows a cut-short run lasts for the remaining time. An attempt is *late* if its faults were not active in time. Its
 step is then tried once more, and the new runs *supersede* the earlier ones.
-
-A *one-shot* fault, such as killing a process, cannot be reverted.
 """
 
 from __future__ import annotations

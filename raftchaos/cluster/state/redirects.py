@@ -1,7 +1,6 @@
 """The replicated state of a task's redirects, apart from their runs.
 
-A *switch* is the start or the end of the redirects. Each closes connections, so the task waits until its service has
-recovered from it.
+Each switch closes connections, so the task waits until its service has recovered from it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,5 @@
 """The reasons why a run was skipped or ended early.
 
-The *planner* is the part of the leader that decides what each task does next. A *one-shot* fault, such as killing a
-process, cannot be reverted.
-
 Each reason is a string that is stored in the replicated state, compared by the planner, and shown to users. It is an
 identifier even if it reads like a sentence, so it must not change. To reword one, give it a text in
 `raftchaos.verdicts.wording.explanations`.

@@ -1,10 +1,7 @@
 """The replicated state of a run, which is one step of a task on one node.
 
-The Raft leader *plans* a run, and *grants* it to a node as soon as the limits on simultaneous faults permit. The run is
-*active* while its faults are in effect. `raftchaos.cluster.state_machine.apply.transitions` lists the allowed status
-changes.
-
-A *one-shot* fault, such as killing a process, happens once and cannot be reverted.
+The Raft leader *plans* a run, and grants it to a node as soon as the limits on simultaneous faults permit.
+`raftchaos.cluster.state_machine.apply.transitions` lists the allowed status changes.
 """
 
 from __future__ import annotations

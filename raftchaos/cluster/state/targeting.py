@@ -1,7 +1,6 @@
 """Target selection: which nodes an experiment may affect, and how many at once.
 
-Targets are selected once, when the experiment is submitted. A *rollout* extends an experiment to more nodes in
-successive *stages*.
+Targets are selected once, when the experiment is submitted.
 """
 
 from __future__ import annotations

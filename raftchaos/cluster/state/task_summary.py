@@ -1,7 +1,6 @@
 """Compact summaries of finished tasks, which every peer keeps in the replicated state.
 
-The *effects* of a fault are counters of what the fault did. For example, `AFFECTED_COUNTER` counts the requests,
-processes or resources that it affected.
+Among a fault's effects, `AFFECTED_COUNTER` counts the requests, processes or resources that it affected.
 
 The leader writes a summary (see `raftchaos.leader.planning.summarizing`), and proposes it with `FinishTask`. It takes
 at most `limits.MAX_FINISHED_TASK_BYTES` bytes.

@@ -1,8 +1,4 @@
-"""The replicated state of a task, which is an experiment that the cluster has accepted.
-
-The Raft leader *grants* a run to allow the node to start it. A *hook* is an action before the first fault or after the
-last one. A *rollout* repeats the steps in *stages*, each on more nodes than the previous one.
-"""
+"""The replicated state of a task, which is an experiment that the cluster has accepted."""
 
 from __future__ import annotations
 

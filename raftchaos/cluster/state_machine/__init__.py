@@ -1,6 +1,6 @@
 """The replicated state machine: its commands, their handlers, and the formats in which the state is stored.
 
-Raft delivers committed log *entries* in the same order to every node of the cluster. Each entry carries a *command*.
+Raft delivers committed log *entries* in the same order to every node of the cluster. Each entry carries a command.
 Applying the command yields a new immutable *state*, a *result* for the node that proposed it, and *events* that
 describe the change. The command handlers are in `apply`. They compute no verdict and store no sentence of their own.
 The leader proposes both.

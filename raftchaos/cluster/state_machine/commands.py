@@ -7,11 +7,8 @@ if a node issued the command on its own.
 
 Terms:
 
-- A *node* is an instance of raftchaos in the cluster. Its *incarnation* number increases each time it starts.
 - A field named `directory` holds the ID of a node's data directory, which is unique even if a name is reused.
 - A field named `orchestration` holds a task's experiment.
-- A *halt* is an emergency stop of all faults.
-- A *lease* is the time until which a node is allowed to keep faults active without hearing from the leader.
 
 Once a kind of command is released, its meaning and its fields never change. A change needs a new kind, whose attribute
 `min_release` names the first release that has it. A new kind can be used only when all nodes are known to support it.

@@ -3,9 +3,7 @@
 Tests and simulations check all invariants after every command. A peer checks the referential integrity of each snapshot
 that it restores.
 
-A run is *granted* when the cluster permits it to start. It is *live* while its faults may be active, and *open* until
-it has ended. A *slot* is the work that one node does for a step. A slot has at most one open run. An *incarnation* is
-one start of a node, and a *halt* is an emergency stop of all faults.
+A run is *open* until it has ended. A slot has at most one open run.
 """
 
 from __future__ import annotations

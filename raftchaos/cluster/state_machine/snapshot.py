@@ -2,8 +2,6 @@
 
 The encoding is canonical: equal states give equal bytes on every peer. Peers can therefore compare their states by
 hashing the bytes. Collections are sorted by key unless their order has a meaning.
-
-A *halt* is an emergency stop of all faults, and a *freeze* is a period during which no task is accepted.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Limits the size of reasons before they enter the replicated state.
 
-A *reason* is a struct that explains a result, and its *code* identifies the kind of reason.
+A reason's *code* identifies its kind.
 
 Names and error messages make the size of a reason unpredictable, but only a fixed number of bytes is reserved for each
 task. If a reason exceeds its limit, its strings lose their middle. If it is still too large, it is replaced by an

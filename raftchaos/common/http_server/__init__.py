@@ -1,11 +1,10 @@
 """The HTTP server infrastructure that raftchaos uses for all of its listening ports, built on aiohttp.
 
-A peer must regularly renew its *lease*, which is its permission to keep faults active. It does so on the same event
-loop that serves its API. To keep renewals on time, clients must not be able to exhaust the peer's connections, memory
-or CPU time.
+A peer must regularly renew its lease. It does so on the same event loop that serves its API. To keep renewals on time,
+clients must not be able to exhaust the peer's connections, memory or CPU time.
 
-A *caller* is an authenticated client. Unauthenticated clients get the fewest resources and are the first to lose them.
-Among callers, resources are shared fairly, so a caller that sends too many requests delays only itself.
+Unauthenticated clients get the fewest resources and are the first to lose them. Among callers, resources are shared
+fairly, so a caller that sends too many requests delays only itself.
 
 Modules:
 

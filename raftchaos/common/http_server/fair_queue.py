@@ -1,7 +1,6 @@
 """Fair sharing of resources among API callers, so that a caller that sends too many requests delays only itself.
 
-A *caller* is an authenticated client of the peer. A caller is *privileged* if it has more than read-only access. A
-*claimant* is the pair `(is_privileged, caller_name)`.
+A caller is *privileged* if it has more than read-only access. A *claimant* is the pair `(is_privileged, caller_name)`.
 
 `SlotPool` shares a fixed number of *slots*, each of which permits one expensive request. `CpuBudget` shares CPU time,
 and `SingleFlight` coalesces concurrent reads.

@@ -1,11 +1,11 @@
 """Certificates, keys, tokens and TLS: how peers and callers prove who they are.
 
-A *caller* is an API client. Each cluster of peers has a certificate authority (CA). The CA signs a certificate for each
-peer, and for any caller that requests one. The *subject* of a certificate consists of the cluster and the holder's role
-and name. A new peer presents a *join token* to obtain its certificate.
+Each cluster of peers has a certificate authority (CA). The CA signs a certificate for each peer, and for any caller
+that requests one. The *subject* of a certificate consists of the cluster and the holder's role and name. A new peer
+presents a join token to obtain its certificate.
 
-Callers authenticate with an *API token* or a certificate, or by connecting to the peer's Unix socket. This package has
-no access to the cluster's state. `DESIGN.md` explains the security model.
+Callers authenticate with an API token or a certificate, or by connecting to the peer's Unix socket. This package has no
+access to the cluster's state. `DESIGN.md` explains the security model.
 
 - `certificates` creates keys and CAs and signs certificates, and `subjects` parses certificate subjects.
 - `keystore` stores a peer's keys, and `private_files` checks the permissions of secret files.

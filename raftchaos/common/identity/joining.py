@@ -1,6 +1,6 @@
 """The first step of joining a cluster: fetching the certificate of the cluster's certificate authority (CA).
 
-A new peer receives a *join token* as its credential. The token contains the fingerprint of the CA's certificate, and so
+A new peer receives a join token as its credential. The token contains the fingerprint of the CA's certificate, and so
 *pins* the CA: the peer accepts no other CA certificate.
 """
 

@@ -1,10 +1,9 @@
 """Creation, parsing and verification of API tokens and join tokens.
 
-An *API token* authenticates a client, and has the form `rct_ID_SECRET`. The cluster stores only the SHA-256 digest of
-the 256-bit secret.
+An API token has the form `rct_ID_SECRET`. The cluster stores only the SHA-256 digest of the 256-bit secret.
 
-A *join token* lets a new peer join the cluster, and has the form `rcj1.FINGERPRINT.SECRET`. Its secret is the seed of
-an Ed25519 key (RFC 8032). The cluster stores only the public key, so the stored data does not allow anyone to join.
+A join token has the form `rcj1.FINGERPRINT.SECRET`. Its secret is the seed of an Ed25519 key (RFC 8032). The cluster
+stores only the public key, so the stored data does not allow anyone to join.
 """
 
 from __future__ import annotations

@@ -8,8 +8,7 @@ Increase a version whenever a stored type changes, or when the meaning of a stor
 changes. `tests/unit/peer/test_stored_formats.py` fails until you do. The commands in the Raft log and the
 replicated state in Raft snapshots have their own versions, which are defined in `raftchaos.cluster.state_machine`.
 
-A peer's *reaper* is the watchdog process that reverts all faults if the main process dies. This module uses only the
-standard library, because the reaper imports it.
+This module uses only the standard library, because the reaper imports it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Typed messages between the main process and its children.
 
-Each message is a *record* (a typed msgspec struct), sent in one length-prefixed *frame* (see
+Each message is a record (a typed msgspec struct), sent in one length-prefixed frame (see
 `raftchaos.common.records.wire`).
 """
 

@@ -1,7 +1,7 @@
 """Length-prefixed framing: each frame is a four-byte big-endian length, followed by that many bytes of MessagePack.
 
-The main process, the proxy process and the *reaper* (the watchdog process that reverts faults) use frames to exchange
-maps with string keys. Traffic between the nodes of a cluster has its own codec, `raftchaos.raft.codec`.
+The main process, the proxy process and the reaper use frames to exchange maps with string keys. Traffic between the
+nodes of a cluster has its own codec, `raftchaos.raft.codec`.
 
 This module avoids heavy imports, because the reaper depends on it to revert any remaining faults after the main process
 is killed.

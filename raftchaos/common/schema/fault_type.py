@@ -1,10 +1,9 @@
 """The base classes of all fault parameters, and `FaultType`, the catalog entry that describes a fault.
 
-A *continuous* fault stays active until it is reverted. It can *pulse*, that is, be switched on and off repeatedly. A
-*one-shot* fault, such as killing a process, cannot be reverted, but it can be repeated.
+A *continuous* fault stays active until it is reverted, and can pulse. A one-shot fault can be repeated.
 
-Before a node injects a continuous fault, it writes an *undo record* to a file called the *undo journal*. The record
-says how to revert the fault.
+Before a node injects a continuous fault, it writes an *undo record* to the undo journal. The record says how to revert
+the fault.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""The base class of reasons, and the values that reasons of all kinds use.
-
-A *reason* is an immutable record that explains part of a task's verdict.
-"""
+"""The base class of reasons, and the values that reasons of all kinds use."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
 """The reasons for the verdict of a task, as data.
 
-A *reason* is an immutable record with a stable `code` and the facts that support it, such as
-`OutageTooLong(errors, duration_ms)`. The code that evaluates an experiment returns reasons and never formats text. An
-*explanation* lists the reasons why a task ended, and has a `ReasonCategory` that callers can branch on. The base class
-of reasons is in `raftchaos.common.schema.reason`.
+Each reason has a stable `code` and the facts that support it, such as `OutageTooLong(errors, duration_ms)`. The code
+that evaluates an experiment returns reasons and never formats text. An *explanation* lists the reasons why a task
+ended, and has a `ReasonCategory` that callers can branch on. The base class of reasons is in
+`raftchaos.common.schema.reason`.
 
 | module | content |
 |---|---|

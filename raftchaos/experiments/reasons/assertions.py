@@ -1,11 +1,9 @@
 """Reasons that state what was measured for an assertion, or why nothing could be measured.
 
-A *reason* is a record that explains part of an experiment's verdict. The classes are grouped by the field of the
-experiment document that declares the assertion.
+The classes are grouped by the field of the experiment document that declares the assertion.
 
-An *answer* is the result of one check by a probe. It is *good* if it meets the probe's expectation. The *write audit*
-of a load checks that confirmed writes can still be read after the faults. Each sending
-node records its writes in a *write log*, and later compares that log with the service's data store.
+In a write audit, each sending node records its writes in a *write log*, and later compares that log with the service's
+data store.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Reasons that describe the execution of a task's steps, and who or what ended the task.
 
-A *reason* is a record that explains part of a task's verdict. A *one-shot* fault, such as killing a process, has no
-duration. A *hook* is a call to an external system at the start or end of a task. A field called `run_reason` says why a
-run ended: a keyword such as `nodeFailed`, or an error message from the node.
+A one-shot fault has no duration. A field called `run_reason` says why a run ended: a keyword such as `nodeFailed`, or
+an error message from the node.
 """
 
 from __future__ import annotations

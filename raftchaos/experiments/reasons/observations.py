@@ -1,8 +1,7 @@
 """Reasons that state what was observed at one probe, proxy or load during a period of time.
 
-A *reason* is a record that explains part of an experiment's verdict. An *answer* is the result of one check by a probe.
-It is *good* if it meets the probe's expectation, and *bad* otherwise. A *traffic probe* counts the requests of real
-clients instead of sending its own.
+An *answer* is the result of one check by a probe. It is *good* if it meets the probe's expectation, and *bad*
+otherwise.
 """
 
 from __future__ import annotations

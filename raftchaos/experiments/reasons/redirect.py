@@ -1,4 +1,4 @@
-"""Reasons about a task's redirects. A *switch* is their start or their end, at which connections are closed."""
+"""Reasons about a task's redirects."""
 
 from __future__ import annotations
 

@@ -1,8 +1,6 @@
 """Reasons that state how a service behaved during and after faults.
 
-A *reason* is a record that explains part of an experiment's verdict. An *exposure* describes the faults that were
-active. A *one-shot* fault, such as killing a process, has no duration. A *pulsing* fault is switched on and off
-repeatedly.
+An *exposure* describes the faults that were active. A one-shot fault has no duration.
 """
 
 from __future__ import annotations

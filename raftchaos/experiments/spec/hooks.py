@@ -1,6 +1,6 @@
 """The `hooks` of an experiment: actions that run before its first fault or after its last one.
 
-A hook is declared like a *probe*, which is a repeated check of the service's health.
+A hook is declared like a probe.
 """
 
 from __future__ import annotations

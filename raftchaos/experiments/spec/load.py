@@ -1,7 +1,4 @@
-"""The `load` of an experiment: requests that raftchaos sends to a service while the experiment runs.
-
-A *traffic probe* is a health check that evaluates observed requests, such as those of a load.
-"""
+"""The `load` of an experiment: requests that raftchaos sends to a service while the experiment runs."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """The fields `ramp` and `bisect`, which expand one step into a series of steps with increasing fault strength.
 
-The *strength* is the value of one fault parameter, such as `latencyMs`. The strengths form a geometric sequence, and a
-*stage* is the step at one of these strengths. A ramp runs all stages in order. A search uses bisection to find the
-strength at which the service loses its *steady state*, the set of conditions that a healthy service meets.
+The *strength* is the value of one fault parameter, such as `latencyMs`. The strengths form a geometric sequence, and
+each gets one stage. A ramp runs all stages in order. A search uses bisection to find the strength at which the service
+loses its steady state.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""The `rollout` of an experiment, which repeats its steps on a growing number of nodes.
-
-Each repetition is a *stage*.
-"""
+"""The `rollout` of an experiment, which repeats its steps on a growing number of nodes."""
 
 from __future__ import annotations
 

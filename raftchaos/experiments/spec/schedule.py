@@ -1,6 +1,6 @@
 """The `schedule` of an experiment, which makes the cluster run the experiment at certain times.
 
-Each time that a schedule is due is a *firing*. A firing normally starts a task.
+A firing normally starts a task.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""The `steps` of an experiment: which faults are injected, for how long, and under which condition.
-
-A *scenario* is a named group of faults. A *one-shot* fault is a single event, such as killing a process.
-"""
+"""The `steps` of an experiment: which faults are injected, for how long, and under which condition."""
 
 from __future__ import annotations
 

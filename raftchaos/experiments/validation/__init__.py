@@ -6,8 +6,9 @@ the type of a fault or probe, and settings with which an experiment could never 
 the same pass. It looks up every reference and fills in every default, which yields a `ResolvedOrchestration`.
 
 Most functions here do not raise errors. They add problems to a `ValidationContext` and continue, so that a user sees
-all problems at once. Many of them read the *raw* data of a document rather than its model, because a document with a
-structural error has no model. `loader` is the public entry point, and raises the collected problems.
+all problems at once. Many of them read the *raw* data of a document, which is plain and may be invalid, rather than its
+model, because a document with a structural error has no model. `loader` is the public entry point, and raises the
+collected problems.
 
 - `document` drives the validation, and builds the resolved experiment. Start reading here.
 - `application` replaces an experiment's references to an Application document, before anything is validated.

@@ -7,7 +7,7 @@ because it narrows the default to one workload.
 
 The default is an ordinary `PodRule`, so it passes the same checks as a target that the author has written.
 
-A *raw* document or step is plain data that may still be invalid.
+The documents and steps are raw, so they may still be invalid.
 """
 
 from __future__ import annotations

@@ -4,12 +4,12 @@ There are two passes. `check_structure` validates one document against its model
 up the references between documents, checks the rules that span several fields, and builds a `ResolvedOrchestration` for
 each experiment.
 
-A document with structural errors has no model. The second pass therefore reads the *raw* (plain) data where it can, so
-that the other problems of such a document are reported too.
+A document with structural errors has no model. The second pass therefore reads the raw data where it can, so that the
+other problems of such a document are reported too.
 
 A step with `bisect` or `ramp` tries a fault at several strengths, and has one *variant* per strength. Any other step
 has a single variant. A step with `bisect` is a *bisection*, and each of its variants becomes a resolved step called a
-*stage*.
+stage.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Validation and resolution of the faults in scenarios and steps.
 
-A *scenario* is a named, reusable list of faults. A step names a fault type or a scenario, or lists its faults inline.
-The step's parameters override those of the scenario, and the merged parameters are validated against the model class of
-each fault type. A *raw* step is the document's plain data for that step.
+A step names a fault type or a scenario, or lists its faults inline. The step's parameters override those of the
+scenario, and the merged parameters are validated against the model class of each fault type.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The entry points that parse and validate documents, and resolve them into experiments.
 
-A *document* is an experiment (`ChaosOrchestration`) or a *scenario* (`ChaosScenario`), a named group of faults that
-steps can refer to, or an *application*, whose requests are copied into the experiments that refer to its file.
-To *resolve* an experiment is to look up its scenarios and fill in its defaults.
+A *document* is an experiment (`ChaosOrchestration`), a scenario (`ChaosScenario`) or an application, whose requests are
+copied into the experiments that refer to its file. To *resolve* an experiment is to look up its scenarios and fill in
+its defaults.
 
 This module reads no files. Callers should call `check_size` before reading a file, so that a huge file is never loaded.
 Every `InvalidDocument` that is raised here lists all problems at once, each with its file, field path and line.

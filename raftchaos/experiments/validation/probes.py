@@ -1,7 +1,6 @@
 """Validation and resolution of probes, hooks and assertions.
 
-A *hook* is an action before or after the faults, and an *assertion* is a condition on the whole experiment. A step with
-`bisect` tries a fault at several strengths, and expands into one *stage* per strength.
+A step with `bisect` tries a fault at several strengths, and expands into one stage per strength.
 
 Each probe type has model classes that validate `parameters` and `expect` and supply their defaults. Further checks
 reject settings with which a probe could never reach a result. A hook is validated and stored like a probe.

@@ -7,9 +7,6 @@ A step can name another experiment in its field `orchestration`. The step is the
 experiment.
 
 A step can select Kubernetes pods itself. If it does not, it inherits the selection of its experiment's spec.
-
-A *raw* step or spec is the document's plain data. A step with `ramp` or `bisect` tries its faults at several strengths,
-and has one *variant* per strength. An ordinary step has a single variant.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Validation of experiment documents in worker processes, which are killed if they exceed their resource limits.
 
-A *caller* is an authenticated API client. Validating a caller's document can be expensive, so doing it in the main
-process could stall that process. The workers are forked by a *fork server* that has all modules loaded. The fork server
-is started by `prepare`, or else when a document arrives, and exits with its workers when they are idle. The main
-process exchanges only length-prefixed JSON with the workers.
+Validating a caller's document can be expensive, so doing it in the main process could stall that process. The workers
+are forked by a *fork server* that has all modules loaded. The fork server is started by `prepare`, or else when a
+document arrives, and exits with its workers when they are idle. The main process exchanges only length-prefixed JSON
+with the workers.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Changes to the cluster's membership. Any peer accepts requests for changes, and the leader applies them in turn.
 
-The *registry*, a part of the replicated state, has an entry for each peer; these entries are called nodes. The registry
-is separate from the list of Raft *members*. A member is either a *voter*, which takes part in elections, or an
-*observer*, which only receives the log.
+The node registry is separate from the list of Raft *members*, which are the voters and observers.
 
 A join is answered as soon as the leader has entered the new peer's name and data directory ID in the registry. The
 leader then sends the log to the peer and makes the peer an observer, which `autopilot` may promote. A peer that does

@@ -1,7 +1,7 @@
 """Decides when a task's hooks are due.
 
-A *hook* is a call to an external system at the task's start or end. The leader marks hooks as due in the replicated
-log. A node then calls the hooks (see `raftchaos.node.agent.hooks`) and reports the results.
+The leader marks hooks as due in the replicated log. A node then calls the hooks (see `raftchaos.node.agent.hooks`) and
+reports the results.
 """
 
 from __future__ import annotations

@@ -1,13 +1,11 @@
 """Plans the next runs of a task according to its coordination mode.
 
-The modes are parallel, sequential, leaderAssigned and peerToPeer. A *slot* is the work that one node does for a step,
-and the successive runs of a slot are its *attempts* (see `raftchaos.cluster.state.progress`). An *iteration* is one
-pass through the task's steps. The modes differ in which node gets a slot, and in which failures end the task. Each mode
-has a planning function, which returns the commands that are due, an empty list while the task waits, or None once the
+The modes are parallel, sequential, leaderAssigned and peerToPeer. `raftchaos.cluster.state.progress` derives a task's
+slots and attempts. The modes differ in which node gets a slot, and in which failures end the task. Each mode has a
+planning function, which returns the commands that are due, an empty list while the task waits, or None once the
 iteration is over.
 
-A planned run is an *offer*, which expires if no node asks to start it in time. A *rollout* extends an experiment
-to more nodes in *stages*. To *wind down* a task is to revert its faults and end it early.
+A planned run is an *offer*, which expires if no node asks to start it in time.
 """
 
 from __future__ import annotations

@@ -4,8 +4,7 @@
 therefore continues where the old one stopped. `plan` may be called any number of times, because the state machine
 refuses commands that have already been applied. The planner iterates in sorted order, so equal states give equal plans.
 
-To *wind down* a task is to revert its faults and end it early. A *hook* is a call to an external system at the start or
-end of a task.
+To *wind down* a task is to revert its faults and end it early.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Decides when a task's redirects begin and end.
 
-A *redirect* leads a service's connections to a dependency through a proxy. It is a run of its own, so leases, halts and
-the blast radius apply to it. A *switch*, which is its start or its end, closes connections. The order is therefore:
+A redirect is a run of its own, so leases, halts and the blast radius apply to it. A switch closes connections. The
+order is therefore:
 
 1. The service is seen to be healthy, so that it can be blamed for not recovering.
 2. The redirects begin, and the service recovers from that.

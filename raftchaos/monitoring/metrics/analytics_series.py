@@ -1,6 +1,6 @@
 """The metric families for the analyst's latest report, the node's health score and the cluster's events.
 
-A *family* is a Prometheus metric with all of its series. The `catalog` package declares and describes each one.
+The `catalog` package declares and describes each family.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Rendering of all metrics of a peer in the Prometheus text format.
 
-A *family* is a metric with all of its series. The `catalog` package declares every family.
+The `catalog` package declares every family.
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
 """The metric families for this node's faults, and for the traffic through its proxies.
 
-A *family* is a Prometheus metric with all of its series. The `catalog` package declares and describes each one.
+The `catalog` package declares and describes each family.
 
-The *wanted* faults are those that should be active according to the *undo journal*, the file that records how to revert
-each fault. The *observed* faults are those that are actually active on the machine. A periodic *drift check* compares
-the two sets.
+The *wanted* faults are those that should be active according to the undo journal. The *observed* faults are those that
+are actually active on the machine. A periodic *drift check* compares the two sets.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """The metric families for the cluster's nodes, Raft, notifications and this peer's processes.
 
-A peer's *lease* is the time until which the peer may keep faults active without hearing from the leader.
-
-A *family* is a Prometheus metric with all of its series. The `catalog` package declares and describes each one.
+The `catalog` package declares and describes each family.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 To bound the number of series, per-task series are exported only for the newest active tasks and the newest finished
 tasks.
 
-A *family* is a Prometheus metric with all of its series. The `catalog` package declares and describes each one.
+The `catalog` package declares and describes each family.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
 """Sends notifications about important events to webhooks and Slack.
 
-A *notice* is an event that must not be missed: an experiment has ended, a fault could not be reverted, or an emergency
-stop was requested. A *receiver* is a configured webhook or Slack channel. The replicated state keeps each notice until
-all receivers have it, so delivery is at least once and survives a change of leader. Receivers can recognize a repeated
-notice by its ID.
+The replicated state keeps each notice until all receivers have it, so delivery is at least once and survives a change
+of leader. Receivers can recognize a repeated notice by its ID.
 
 - `dispatcher` runs on the leader. It delivers the pending notices to one receiver, retries, and records the deliveries.
 - `notifier` makes a single delivery attempt. The HTTP request runs in the sandboxed process that also runs probes.

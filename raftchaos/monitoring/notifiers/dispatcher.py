@@ -1,7 +1,6 @@
 """Delivers the pending notices in the replicated state to one receiver, while this process is the Raft leader.
 
-A *notice* reports an event such as the end of an experiment. A *receiver* is a webhook or a Slack channel, and a
-*notifier* is the client that sends to one receiver.
+A *notifier* is the client that sends to one receiver.
 
 Delivery is at least once: a notice is sent first, and a command in the Raft log then records the delivery. If the
 leader dies in between, its successor sends the notice again with the same ID. A failing notice does not block later

@@ -1,8 +1,7 @@
 """Makes a single attempt to deliver a notice to a receiver, which is a webhook or Slack.
 
-A *notice* reports an event such as the end of an experiment. The request is sent as a *probe* of the type `http`.
-Probes normally check services during experiments. They are reused here because they run in a sandboxed process, so the
-receiver's untrusted response is parsed in the sandbox.
+The request is sent as a probe of the type `http`. Probes normally check services during experiments. They are reused
+here because they run in a sandboxed process, so the receiver's untrusted response is parsed in the sandbox.
 """
 
 from __future__ import annotations

@@ -1,8 +1,5 @@
 """The bodies and the signature of notification requests.
 
-A *notice* reports one of three events: a task has ended, a run's fault could not be reverted, or the cluster was
-*halted* (stopped in an emergency).
-
 Every attempt to deliver a notice sends the same body, even after a change of Raft leader, provided that both leaders
 run the same raftchaos version. Only the signature changes, because it includes a timestamp.
 """

@@ -1,8 +1,6 @@
 """The agent: the reconciliation loop that makes the runs on this node match the replicated state.
 
-The node requests a run, and the cluster *grants* (permits) it. The run's faults may be active only while the node holds
-a *lease*, a time-limited permission from the leader. An *epoch* identifies one uninterrupted lease. A *halt* is an
-emergency stop, and an *incarnation* is one start of the peer.
+The node requests a run, and the cluster grants it. The run's faults may be active only while the node holds a lease.
 
 In each iteration, `raftchaos.node.agent.reconcile` decides what to do, and the agent carries it out: it requests runs
 from the cluster, injects and reverts their faults through the executor, and reports their progress. The agent never

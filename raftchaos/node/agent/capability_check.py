@@ -1,8 +1,7 @@
 """The check, made before a task is accepted, that its target nodes can run its steps.
 
-A task's *targets* are the nodes on which it injects faults.
-The cluster's node registry says which fault types a node supports. However, only the node itself knows whether
-an interface or process exists, or whether an existing qdisc (Linux queuing discipline) conflicts with the fault. Each
+The cluster's node registry says which fault types a node supports. However, only the node itself knows whether an
+interface or process exists, or whether an existing qdisc (Linux queuing discipline) conflicts with the fault. Each
 target therefore performs a dry run of the steps.
 
 A task is refused if a target does not answer although the registry lists it as active. The check stops waiting for a

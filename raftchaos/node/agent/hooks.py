@@ -1,10 +1,9 @@
 """Calls the task hooks that are due on this node, and records their results in the replicated log.
 
-A *hook* is a request or command that a task triggers in certain phases. Hooks reuse the code for *probes*, which are
-periodic checks of a service. A child process, the *probe process*, runs both.
+Hooks reuse the code for probes. A child process, the *probe process*, runs both.
 
 A hook is attempted up to three times. Delivery is at least once: if this node fails, another node calls the hook again.
-Every call of an HTTP hook carries the hook's *key*, `TASK/PHASE/INDEX`, in the `Raftchaos-Id` header.
+Every call of an HTTP hook carries the hook's key, `TASK/PHASE/INDEX`, in the `Raftchaos-Id` header.
 """
 
 from __future__ import annotations

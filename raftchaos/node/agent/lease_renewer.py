@@ -1,9 +1,4 @@
-"""Renews this node's lease by pinging the leader, and notifies listeners of renewals and expiry.
-
-An *epoch* identifies one uninterrupted lease.
-
-An *incarnation* is a number that changes whenever a peer restarts.
-"""
+"""Renews this node's lease by pinging the leader, and notifies listeners of renewals and expiry."""
 
 from __future__ import annotations
 

@@ -1,13 +1,10 @@
 """Decides what this node must do, by comparing the desired runs in the replicated state with its local runs.
 
 A planned run is either assigned to a specific node or *offered* to any node. A node requests the run, the cluster
-*grants* it, and the node then injects the run's faults. A run is *live* from its grant until its end. Its *effects* are
-counters of what its faults affected, such as requests.
+grants it, and the node then injects the run's faults.
 
-Faults may be active only while the node holds a *lease*, a time-limited permission from the leader. An *epoch*
-identifies one uninterrupted lease. A grant is valid only during the epoch in which the node first saw it.
-
-An *incarnation* is the period from one start of the peer to its exit.
+Faults may be active only while the node holds a lease. A grant is valid only during the epoch in which the node first
+saw it.
 
 `reconcile` is a pure function from a `View` to a `Decision`. Its caller, the agent, carries out the actions of the
 decision. The rules for runs have been verified with a model checker, and each rule is implemented exactly once in this

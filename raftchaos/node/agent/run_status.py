@@ -1,13 +1,10 @@
 """Tracks the status of the runs on this node, and reports that status to the cluster.
 
-A `LocalRun` is the actual state of a run, as opposed to the desired state in the replicated log. Only the node's
-reconciliation loop, the *agent*, modifies a `LocalRun`.
+A `LocalRun` is the actual state of a run, as opposed to the desired state in the replicated log. Only the agent
+modifies a `LocalRun`.
 
 A node reports on a run by *proposing* a command to the replicated log. `RunReporter` limits the rate of these
 proposals, and makes their retries idempotent.
-
-Faults may be active only while the node holds a *lease*, a time-limited permission from the leader. An *epoch*
-identifies one uninterrupted lease.
 """
 
 from __future__ import annotations

@@ -1,12 +1,9 @@
 """Collects samples on this node while tasks run, and delivers them reliably to the leader.
 
-A *write audit* checks that the writes that the service confirmed to a load can still be read after the faults. An
-*assertion* is a condition that a task must meet in addition to its probes.
-
 `SampleReporter` starts the probes and loads that are assigned to this node. It also samples the traffic of the node's
-proxies, which report their statistics in one-second *traffic buckets*. `AssertionSampler` adds the samples that
-assertions need. These count the requests that arrive at proxies, and the anomalies that a child process, the *analyst*,
-detects. `raftchaos.node.agent.call_timing` adds the times of calls and requests. The leader evaluates all samples.
+proxies, which report their statistics in traffic buckets. `AssertionSampler` adds the samples that assertions need.
+These count the requests that arrive at proxies, and the anomalies that the analyst detects.
+`raftchaos.node.agent.call_timing` adds the times of calls and requests. The leader evaluates all samples.
 
 Samples are numbered, and are resent until the leader acknowledges them. They stay buffered until all tasks have ended,
 so that they can all be sent again to a new leader.

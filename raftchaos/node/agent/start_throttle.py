@@ -1,7 +1,6 @@
 """Suppresses repeated requests to start runs that have to wait for other runs to end.
 
-A node asks the cluster before it starts a run. The cluster refuses if starting the run would exceed the *blast radius*,
-the limit on the targets that faults may affect at the same time.
+A node asks the cluster before it starts a run. The cluster refuses if starting the run would exceed the blast radius.
 """
 
 from __future__ import annotations

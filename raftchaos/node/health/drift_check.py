@@ -1,7 +1,6 @@
 """Drift detection: periodically compares the faults found on the machine with the undo journal.
 
-The *undo journal* records how to revert each injected fault. A scan finds two kinds of discrepancy, both of which are
-used only for metrics:
+The comparison finds two kinds of discrepancy, both of which are used only for metrics:
 
 - A *mismatch* is a fault on which the machine and the journal disagree.
 - An *orphan* is a fault that is active although it should not be. Either it has no journal record, or it belongs to a

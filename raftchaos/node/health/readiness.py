@@ -1,7 +1,7 @@
 """The liveness and readiness checks of a peer, and the reasons why it may be degraded.
 
-A *degraded* peer gets no new runs. The checks cover the event loop, the disk, the Raft replica and the child processes.
-One child process is the *reaper*, the watchdog that reverts faults if the main process dies.
+A *degraded* peer gets no new runs. The checks cover the event loop, the disk, the Raft replica and the child processes,
+including the reaper.
 
 `DiskHealth` makes test writes to detect a full, failing or slow disk before a Raft write is affected.
 `ReadinessMonitor` suspends the replica while the disk is full, and resumes it when there is space.

@@ -1,6 +1,6 @@
 """Computes this node's health score, which is reported to the cluster's leader, in the API and in the metrics.
 
-This code runs in the node's main process. A *traffic bucket* holds one second of the proxies' statistics.
+This code runs in the node's main process.
 """
 
 from __future__ import annotations

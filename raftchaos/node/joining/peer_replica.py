@@ -1,7 +1,4 @@
-"""The Raft replica of a running peer, which adds the checks that need the node registry.
-
-An *incarnation* is a number that identifies one start of a peer, and grows with each start.
-"""
+"""The Raft replica of a running peer, which adds the checks that need the node registry."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Reverts the Kubernetes faults that a lost node has left behind, such as a Deployment that is still scaled.
 
-A *node* is a member of the raftchaos cluster. It is *lost* if the cluster has marked it as failed or has removed it.
+A node is *lost* if the raftchaos cluster has marked it as failed or has removed it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Feeds proxy traffic, cluster events and active faults to the analyst process and to the health score.
-
-Traffic arrives in *traffic buckets*, each of which holds the serialized statistics of one second.
-"""
+"""Feeds proxy traffic, cluster events and active faults to the analyst process and to the health score."""
 
 from __future__ import annotations
 

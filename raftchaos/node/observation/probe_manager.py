@@ -1,14 +1,11 @@
 """Connects the probe process, the load process and the analyst to the components that use their results.
 
-The probe process runs *probes*, which are repeated checks of a service. The load process generates *loads*, which are
-streams of requests at a constant rate. The *analyst* records metrics and detects anomalies. All three are children of
-the main process of a peer.
+The probe process, the load process and the analyst are children of the main process of a peer.
 
-`Monitoring` creates and connects these components. They exchange traffic statistics in *traffic buckets*, each of which
-holds the serialized statistics of one second.
+`Monitoring` creates and connects these components, which exchange traffic buckets.
 
-The probe process also sends requests for *hooks* (actions that an experiment triggers) and for *notifiers* (which
-report events to external services). `ProbeMultiplexer` lets probes, hooks and notifiers share the process.
+The probe process also sends requests for hooks and notifiers. `ProbeMultiplexer` lets probes, hooks and notifiers share
+the process.
 """
 
 from __future__ import annotations

@@ -1,8 +1,5 @@
 """Stores what this peer observed during each task, for the task's report.
 
-Traffic statistics arrive in *buckets* of one second. A *sample* holds the results of a probe (a repeated check of a
-service) during a short interval. The *baseline* is the period just before a task.
-
 Traffic statistics and samples are collected in memory while a task runs. When the task ends, they are summarized in one
 file. The oldest files are deleted to limit the number and total size of the files.
 """

@@ -1,7 +1,6 @@
 """Manages the proxies of this node: their stored configuration and their listening sockets.
 
-The replicated *node registry* records each peer as a node. This module runs in the peer's main process, and a child
-process, the *proxy process*, relays the traffic.
+This module runs in the peer's main process, and the proxy process relays the traffic.
 
 The main process owns each socket and passes a copy to the proxy process, so that a restart of the proxy process drops
 connections but keeps the port. If the main process restarts while the proxy process keeps running, the main process

@@ -1,8 +1,8 @@
 """The leases on temporary proxies, which are created for the destinations of a program whose connections are captured.
 
-A temporary proxy belongs to an *owner*, an API client that holds a *lease* on it and must keep renewing that lease. A
-proxy whose lease has ended is an *orphan*. An orphan is removed once no experiment uses it. Until then, a new owner
-that asks for the same upstream adopts it, so that restarting a program does not end its faults.
+A temporary proxy belongs to an owner, an API client that holds a lease on it and must keep renewing that lease. A proxy
+whose lease has ended is an *orphan*. An orphan is removed once no experiment uses it. Until then, a new owner that asks
+for the same upstream adopts it, so that restarting a program does not end its faults.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Issues tokens and certificates for the API.
 
-A CA is a certificate authority. A *voter* is a peer that takes part in elections; only voters hold the key of the
-cluster's CA.
+A CA is a certificate authority. Only voters hold the key of the cluster's CA.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Keeps a running peer's certificates valid, and rotates the cluster's certificate authority (CA).
 
 Every peer trusts the CAs that the replicated state lists, and renews its own certificate before it expires. Each peer
-also reports which CAs it trusts and which CA issued its certificate. *Voters*, the peers that take part in elections,
-additionally fetch the CAs' private keys.
+also reports which CAs it trusts and which CA issued its certificate. Voters additionally fetch the CAs' private keys.
 
 The leader uses the reports to advance a rotation: the new CA starts signing once all peers trust it, and the old CA is
 dropped once all peers have a certificate from the new CA. In the replicated state, `access.signer` is the fingerprint

@@ -5,9 +5,8 @@ Each function or class states one rule and what the library does instead. Sectio
 `tests/unit/raft/test_corrections.py`, and `.ci/run mutants` checks that the test fails without the
 correction.
 
-The *journal* stores the log, and its `stable_index` is the last entry that is synced to disk. A *tick* is one call in
-which the library does its pending work. The `verified_index` is the last entry that is known to match the leader's log.
-A *configuration* is the list of members, and its `index` is the entry that last changed it.
+The journal's `stable_index` is the last entry that is synced to disk. The `verified_index` is the last entry that is
+known to match the leader's log. A configuration's `index` is the entry that last changed it.
 """
 
 from __future__ import annotations

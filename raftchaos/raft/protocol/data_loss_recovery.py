@@ -14,8 +14,6 @@ If the other voters do not form a majority, the confirmation entry is never comm
 
 A peer that has *moved* to a new address may be a copy whose original has gone on voting, so it recovers in the same
 way. It has lost nothing if it is no copy, so an operator can end that recovery with `raftchaos node confirm-move`.
-
-The *journal* holds the peer's log and vote, and a *configuration* is the list of members as of some log entry.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 The timer of the Raft library PySyncObj increments the term at every timeout, so a peer that was cut off would depose a
 healthy leader on reconnecting. `ElectionTimer` replaces that timer and first holds a *pre-vote*: it asks the voters
 whether they would elect this peer. If a majority agrees, the library conducts the actual election.
-
-A *configuration* is the list of members, and a peer is *recovering* while it catches up after a loss of data.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
 """The leader's side of Raft replication: decides when the library PySyncObj sends to each follower.
 
 On its own, the library sends every follower the whole rest of the log with each heartbeat, including entries that are
-still in flight. This module limits the unacknowledged bytes for each follower (the *window*), as etcd's `Progress` and
+still in flight. This module limits the unacknowledged bytes for each follower (the window), as etcd's `Progress` and
 `Inflights` do.
 
 *Prompt* followers, such as voters, get each entry at once. *Paced* followers are the observers (non-voting members).
 Commits do not depend on observers, so all observers share a fixed budget of messages per second. When there are many
 writes, each message to an observer carries more entries. While there are none, an observer that has the whole log gets
-heartbeats ever more rarely. A *tick* is one pass in which this peer does its pending work.
+heartbeats ever more rarely.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Admission control and leadership transfer: which new entries a Raft leader accepts, and when it gives up leading.
 
-"The library" is PySyncObj. It queues new entries, and appends them to the log in its next *tick* (one pass over its
-pending work).
+"The library" is PySyncObj. It queues new entries, and appends them to the log in its next tick.
 """
 
 from __future__ import annotations

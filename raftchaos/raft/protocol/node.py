@@ -1,8 +1,7 @@
 """The Raft node, which routes messages to PySyncObj and defines the order of work in a tick.
 
-Each peer runs one node. A *tick* is one pass over all pending work. "The library" is the Raft implementation PySyncObj,
-and `corrections` enforces the rules of Raft that the library would break. The *journal* holds the log, the snapshot and
-the vote. The *owner* is the object that runs the node and holds the state machine.
+Each peer runs one node. "The library" is the Raft implementation PySyncObj, and `corrections` enforces the rules of
+Raft that the library would break. The *owner* is the object that runs the node and holds the state machine.
 """
 
 from __future__ import annotations

@@ -1,11 +1,10 @@
 """Derives a peer's connections and a leader's followers from the Raft configuration (the list of members in the log).
 
-Voters keep a connection to every member, so that any new leader reaches all of them at once. *Observers* (members that
-do not vote) connect only to the voters.
+Voters keep a connection to every member, so that any new leader reaches all of them at once. Observers connect only to
+the voters.
 
-A leader also has two kinds of temporary followers. A *learner* gets the log before it becomes a member, so that a
-commit never has to wait for a peer with an empty log. A *removed peer* gets the log until it has learned of its
-removal.
+A leader also has two kinds of temporary followers. A learner gets the log before it becomes a member, so that a commit
+never has to wait for a peer with an empty log. A *removed peer* gets the log until it has learned of its removal.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Raft snapshots: when they are taken, what they contain, and how a follower installs one from its leader.
 
 "The library" is the Raft implementation PySyncObj. It writes, sends and receives snapshots through a *working file*,
-which it never syncs to disk. The durable copy of the snapshot is kept by the *journal*, which also stores the log. A
-*tick* is one pass in which the library does its pending work.
+which it never syncs to disk. The durable copy of the snapshot is kept by the journal.
 """
 
 from __future__ import annotations

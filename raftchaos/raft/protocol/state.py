@@ -1,8 +1,6 @@
 """The state that the parts of a `RaftNode` share, and the node's interfaces to the network and to its owner.
 
-Each peer runs one `RaftNode`. "The library" is the Raft implementation PySyncObj. A *tick* is one pass over all pending
-work. The *journal* holds the log, the snapshot and the vote. A *configuration* is the list of members as of some log
-entry. A peer is *recovering* while it catches up after a loss of data.
+Each peer runs one `RaftNode`. "The library" is the Raft implementation PySyncObj.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Creating and opening the journal of a Raft replica.
 
-The *journal* is the set of files that hold the replica's log, snapshot, term and vote. Each peer has one replica.
+Each peer has one replica.
 """
 
 from __future__ import annotations

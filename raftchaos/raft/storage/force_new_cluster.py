@@ -1,7 +1,4 @@
-"""Turns the Raft files of one stopped peer into a new cluster, like etcd's `--force-new-cluster`.
-
-The *journal* holds the peer's log and vote. An *observer* is a member that does not vote.
-"""
+"""Turns the Raft files of one stopped peer into a new cluster, like etcd's `--force-new-cluster`."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The file `vote`, which stores a peer's Raft term and vote, and detects when it has been restored from a backup.
 
-The file has two *slots* of one disk sector each, and every write overwrites the older slot in place. Such a write needs
+The file has two slots of one disk sector each, and every write overwrites the older slot in place. Such a write needs
 no new disk space, except on a copy-on-write file system. An interrupted or failed write leaves the other slot intact.
 """
 

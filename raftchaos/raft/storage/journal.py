@@ -1,6 +1,6 @@
 """A Raft peer's log, snapshot, term and vote in memory, behind the `Journal` interface of the library PySyncObj.
 
-A log entry is the tuple (payload, index, term). A *configuration* is the list of members as of some entry.
+A log entry is the tuple (payload, index, term).
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The handshake of a connection between Raft peers: the first frame in each direction.
 
-The frame is either a *hello*, in which a peer identifies itself, or a *refusal* of the connection. A *configuration* is
-the list of members as of some log entry.
+The frame is either a *hello*, in which a peer identifies itself, or a *refusal* of the connection.
 """
 
 from __future__ import annotations

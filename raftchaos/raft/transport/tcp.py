@@ -1,17 +1,14 @@
 """The TCP or TLS connections over which a peer exchanges Raft messages with the other peers.
 
 Each side of a new connection must identify itself as a peer of this cluster before a timeout expires. It does so in one
-small frame, the *hello*. Nothing that is received before the hello has any effect.
+small frame, the hello. Nothing that is received before the hello has any effect.
 
 Two connections to the same peer can briefly overlap, but at most one is the *current* connection. Frames are delivered
 only from the current connection, and lost frames are not resent after a reconnect.
 
 Each side closes a connection that stays silent although it has asked for a keepalive. That takes about a second between
 voters, and on the side of an observer that has a task. Voters wait much longer for an observer, and so does an observer
-that *rests*.
-
-A *configuration* is the list of members as of some log entry. A peer's *incarnation* is a counter that increases every
-time the peer starts.
+that rests.
 """
 
 from __future__ import annotations

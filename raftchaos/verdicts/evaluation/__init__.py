@@ -1,12 +1,10 @@
 """Evaluation: what the service did under the faults, and the verdict that follows from it.
 
-Nodes run *probes*, which are repeated checks of the service, and send the results (*samples*) to the leader. The
-leader assigns the samples to *fault windows*, the periods in which each step's faults were active. It then checks the
-samples against the probe's *expectations*, which are its limits on errors, latency, downtime or throughput.
+Nodes run probes, and send their samples to the leader. The leader assigns the samples to *fault windows*, the periods
+in which each step's faults were active. It then checks the samples against the probe's expectations.
 
-A *breach* (a violated expectation) must be statistically significant. A pass requires that the service was observed for
-long enough. Any other result is inconclusive. A breach is also inconclusive if a *confounder*, an event other than the
-fault, could explain it.
+A breach must be statistically significant. A pass requires that the service was observed for long enough. Any other
+result is inconclusive. A breach is also inconclusive if a confounder could explain it.
 
 Nothing here reads a clock or performs I/O. Results are explained by data objects from `raftchaos.experiments.reasons`,
 not by strings.

@@ -1,6 +1,6 @@
 """The intervals in which faults were active, taking pulses into account.
 
-A fault with a *pulse* waits for an initial delay, and then alternates between being *active* and *dormant*.
+A fault with a pulse waits for an initial delay, and then alternates between being active and *dormant*.
 """
 
 from __future__ import annotations

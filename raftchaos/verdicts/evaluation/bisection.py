@@ -1,6 +1,6 @@
 """Find the strength at which a fault breaks a service, by exponential search followed by bisection.
 
-The *stages* of a search are consecutive steps of the experiment, in order of increasing strength. They share
+The stages of a search are consecutive steps of the experiment, in order of increasing strength. They share
 `stage.bisection_name`, the name of the step that they were generated from. The weakest stage runs first. The distance
 from one tried stage to the next (the *stride*) then doubles until a stage breaks the service. Finally, the search
 bisects the range between the strongest stage that the service survived and the weakest stage that broke it, until the

@@ -1,17 +1,15 @@
 """The leader's evaluation of the health of the services under test, based on the samples that the nodes send.
 
 A task has three phases: the baseline (`ProbePhase.BEFORE`), the faults (`ProbePhase.CHAOS`) and recovery
-(`ProbePhase.AFTER`). A *fault window* is the time in which one step's faults were active. The *planner* decides what
-each task does next, and asks the evaluator three questions:
+(`ProbePhase.AFTER`). The planner asks the evaluator three questions:
 
 - Can the task proceed? (`assess_health`)
 - Did the service survive a fault window? (`window_outcome`)
 - What should be stored in `Task.evaluation` about the whole task? (`evaluate`)
 
-A task lists its probes in `steady_state`. A request is *bad* if it failed or was too slow.
+A task lists its probes in `steady_state`.
 
-A *one-shot* fault, such as killing a process, is over at once but has lasting effects. A *pulsing* fault is switched on
-and off repeatedly, and each active period is a *pulse*.
+A one-shot fault is over at once but has lasting effects.
 
 A verdict is based only on the time during which the service was observed. In each fault window the service either broke
 or survived, or the outcome is unclear, for example because the step never became active. The outcome is written to the

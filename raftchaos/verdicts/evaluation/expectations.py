@@ -1,11 +1,8 @@
 """Expectations: the rules that decide whether a probe's results in a window are acceptable.
 
-The *baseline* is the time before the first fault. A *one-shot* fault, such as killing a process, is over at once.
-
-A *measurement* is the result of one probe request or of one second of traffic. A request is *bad* if it failed or was
-too slow. A measurement in which the service served requests *covers* the time until the next measurement, up to a
-limit: the service counts as healthy during that time. A *healthy streak* is the latest sequence of measurements that is
-consistent with the expectation.
+A *measurement* is the result of one probe request or of one second of traffic. A measurement in which the service
+served requests *covers* the time until the next measurement, up to a limit: the service counts as healthy during that
+time. A *healthy streak* is the latest sequence of measurements that is consistent with the expectation.
 
 An expectation allows a certain share of bad requests. It also allows one outage or burst of errors that lasts up to the
 probe's `max_outage_seconds`. In each window, the expectation is met, breached or inconclusive. Both a breach and a pass

@@ -1,12 +1,10 @@
 """Summarize which faults a service was exposed to, and how it fared. The summaries accompany a verdict.
 
-An *exposure* says which faults were active, where, and for how long. A *one-shot* fault, such as killing a process, has
-no duration.
+An *exposure* says which faults were active, where, and for how long. A one-shot fault has no duration.
 
-A *probe* is a repeated check of the service, and a task lists its probes in `steady_state`. A probe's summary has two
-sets of counts: `counts_during_faults` and `counts_since_first_fault`. The second also covers the time between and after
-the faults. In both, `total` is the number of requests, `failed` is the number of requests that failed or were too slow,
-and `outage_ms` is the longest outage.
+A task lists its probes in `steady_state`. A probe's summary has two sets of counts: `counts_during_faults` and
+`counts_since_first_fault`. The second also covers the time between and after the faults. In both, `total` is the number
+of requests, `failed` is the number of requests that failed or were too slow, and `outage_ms` is the longest outage.
 """
 
 from __future__ import annotations

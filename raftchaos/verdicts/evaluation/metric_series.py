@@ -1,7 +1,7 @@
 """The series of a probe that queries metrics, whose results describe the past.
 
 Other probes observe the service at the time of each check. A query instead returns the same samples until the next
-scrape, and its value may summarize a *window* of several minutes. `raftchaos.verdicts.evaluation.metric_history`
+scrape, and its value may summarize a window of several minutes. `raftchaos.verdicts.evaluation.metric_history`
 therefore keeps only new observations, dates them by their samples, and decides about the service's current health. This
 module assigns those observations to the fault windows.
 """

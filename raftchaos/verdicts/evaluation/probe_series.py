@@ -1,8 +1,6 @@
 """The series of samples of one probe, and their assignment to fault windows.
 
-A *fault window* is the time in which one step's faults were active. An *expectation* is a limit that the probe's
-results must meet, and a request is *bad* if it fails or is too slow. An `Expectation` instance also accumulates the
-measurements that it evaluates, so each window has its own instances.
+An `Expectation` instance accumulates the measurements that it evaluates, so each window has its own instances.
 
 A `ProbeSeries` converts each sample into one measurement per expectation. It evaluates the measurements separately for
 each fault window, and also for the *current health*, which covers the time since the task's present phase (baseline,

@@ -4,9 +4,9 @@ A fault on a dependency proves nothing about requests that never call that depen
 such as a worker that polls a queue. This module collects the timing data that the nodes send for a task, has
 `call_attribution` measure the calls per request, and compares the result with the faults.
 
-A *source* is a probe or load that sends requests to the service. It is *judged* unless it is a probe that applies only
-before the faults. Some checks see more than their own requests, for example a Prometheus query or the traffic of
-a proxy. Any call may matter to those, so a task that has one is never held to have missed its traffic.
+A probe or load that sends requests to the service is *judged* unless it is a probe that applies only before the faults.
+Some checks see more than their own requests, for example a Prometheus query or the traffic of a proxy. Any call may
+matter to those, so a task that has one is never held to have missed its traffic.
 
 A fault that selects calls, such as writes, can miss requests that do use its dependency. For such a fault, the
 attribution is repeated with only the calls that it affected.

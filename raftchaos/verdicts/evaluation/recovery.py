@@ -3,8 +3,7 @@
 A service has recovered if all probes are healthy again within `recoveryTimeoutSeconds`, and remain healthy for
 `CONFIRMATION_SECONDS`. After a one-shot fault, such as a killed process, the length of the outage is checked as well.
 
-A *breach* is proof that the service violated an expectation. A run of a one-shot fault lasts until the target is
-serving again, or until the run times out.
+A run of a one-shot fault lasts until the target is serving again, or until the run times out.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Judges what a task's redirects did to its service, and what follows for the verdict.
 
-A *switch* is the start or the end of the redirects. It closes connections, so the same rule applies as after a fault:
-errors do not count, but the service must recover within `recoveryTimeoutSeconds`.
+A switch closes connections, so the same rule applies as after a fault: errors do not count, but the service must
+recover within `recoveryTimeoutSeconds`.
 """
 
 from __future__ import annotations

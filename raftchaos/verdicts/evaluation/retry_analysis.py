@@ -1,8 +1,8 @@
 """Detect retry storms and circuit breakers from the rate of requests that reach a proxy.
 
-The rate under the faults is compared with the *baseline*, the rate at the same proxy before the first fault, so retries
-do not have to be recognized individually. A higher rate means that clients retry. A pause without any request means
-that their circuit breaker has opened.
+The rate under the faults is compared with the baseline at the same proxy, so retries do not have to be recognized
+individually. A higher rate means that clients retry. A pause without any request means that their circuit breaker has
+opened.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Per-second accounting of client traffic, both through the proxies and from the loads of a task.
 
-A task's *loads* are streams of requests that raftchaos generates. A *fault window* is the time in which one step's
-faults were active. The module has three parts:
+The module has three parts:
 
 - `sample_from_bucket` runs on each node, and turns one second of traffic into a sample for a traffic probe. The sample
   has a pair (total, bad) for each expectation, in the order `maxErrorRate`, `latency`, `minRequestsPerSecond`.

@@ -3,9 +3,6 @@
 The status says whether the experiment was carried out. The verdict says what the experiment showed about the service:
 *failed* if an expectation or assertion was breached, *passed* if all were met under faults that had an effect,
 *observed* if nothing was checked, and otherwise *inconclusive*.
-
-A *slot* is one unit of work of a step, which may take several runs (attempts). A *fault window* is the time in which
-one step's faults were active. A *one-shot* fault, such as killing a process, is over at once.
 """
 
 from __future__ import annotations

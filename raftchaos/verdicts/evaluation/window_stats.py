@@ -1,11 +1,11 @@
 """Streaming statistics of one probe in one window: coverage, errors, outages, bursts and recovery.
 
 `WindowStats` consumes measurements in chronological order. It only describes them;
-`raftchaos.verdicts.evaluation.expectations` decides whether they meet an expectation. A *window* is a period that is
-evaluated as a whole, and consists of one or more *intervals*. The module also uses these terms:
+`raftchaos.verdicts.evaluation.expectations` decides whether they meet an expectation. A window consists of one or more
+*intervals*. The module also uses these terms:
 
-A request is *bad* if it failed or was too slow, and otherwise *good*. A measurement is *served* if at least half of its
-requests were good, and *unhealthy* if its share of bad requests exceeds the allowed share.
+A measurement is *served* if at least half of its requests were good, and *unhealthy* if its share of bad requests
+exceeds the allowed share.
 
 A served measurement *covers* the time until the next one, up to a limit: the service is assumed to have worked during
 that time. At each moment, the service was therefore working, failing or unobserved.

@@ -1,9 +1,8 @@
 """Fault windows: the periods in which the faults of each step of a task were actually active.
 
-The service is evaluated separately for each fault window. A window consists of one or more *intervals*, because a step
-may have several runs, and a fault may *pulse*, that is, switch on and off repeatedly. A *one-shot* fault, such as
-killing a process, is over at once, but its effects last. The window of such a fault therefore stays open until it has
-been evaluated.
+The service is evaluated separately for each fault window. A window consists of one or more intervals, because a step
+may have several runs, and a fault may pulse. A one-shot fault is over at once, but its effects last. The window of such
+a fault therefore stays open until it has been evaluated.
 
 A fault also ends if its target, such as a pod, disappears. Later responses do not show that the service survives the
 fault. But the fault may have killed its target, so an outage that begins soon after the loss still counts.

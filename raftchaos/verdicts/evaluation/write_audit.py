@@ -1,9 +1,8 @@
 """Evaluate a write audit: whether the writes that a service confirmed to a load generator can still be read.
 
-A *load* is a stream of requests that raftchaos generates. Each node that sends the load keeps a *write log*, a record
-of its writes, in memory. The node compares that log with the service's store after the faults, and reports the result
-to the leader (see `raftchaos.probes.results.write_audit`). A lost, duplicated or reordered write fails the experiment,
-unless the experiment allows that defect.
+Each node that sends a load keeps a *write log*, a record of its writes, in memory. The node compares that log with the
+service's store after the faults, and reports the result to the leader (see `raftchaos.probes.results.write_audit`). A
+lost, duplicated or reordered write fails the experiment, unless the experiment allows that defect.
 
 The audit passes only if every known write log was compared, and if every node that shared the load had opened a write
 log before the first fault. If a node or its process dies and takes a write log with it, the result is therefore

@@ -1,8 +1,6 @@
 """Suggest next steps to the reader of a report, based on the task's verdict and the kind of reason for that verdict.
 
 How to fix the service is the subject of `raftchaos.reports.fixes`.
-
-A task's *steady state* is the set of health checks (*probes*) that the service must pass.
 """
 
 from __future__ import annotations

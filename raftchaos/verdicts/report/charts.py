@@ -1,7 +1,7 @@
 """Draw the timeline of an experiment's report as SVG.
 
 The timeline has a *lane* (a row of horizontal bars) for each step and each probe, followed by charts of the client
-traffic. The *baseline* is the period before the first fault.
+traffic.
 
 All plots share one time axis and stretch to the width of the page. Horizontal positions are therefore percentages. Only
 the curves use SVG scaling, because scaling would distort text.

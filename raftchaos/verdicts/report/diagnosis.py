@@ -1,9 +1,9 @@
 """Diagnose why a service failed an experiment, from the evidence in its report.
 
-The evidence is how each *client* (a probe, a load or observed traffic) failed, and what the proxies measured at the
-*dependencies*, the servers that the service calls. The type of the fault is never consulted: the same latency can end
-in a timeout, a 500 or a crash, and each needs another fix. Evidence that fits no rule yields no diagnosis, and
-neither do failures that the experiment allows.
+The evidence is how each client (a probe, a load or observed traffic) failed, and what the proxies measured at the
+dependencies. The type of the fault is never consulted: the same latency can end in a timeout, a 500 or a crash, and
+each needs another fix. Evidence that fits no rule yields no diagnosis, and neither do failures that the experiment
+allows.
 """
 
 from __future__ import annotations

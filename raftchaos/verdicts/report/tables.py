@@ -1,8 +1,8 @@
 """The two tables of totals that all formats and the command line show.
 
-The first table shows what the *clients* saw: the probes, the loads, and the traffic that a traffic probe judges. The
-second shows the calls through the other proxies, which normally go from the service to its *dependencies*. Both have
-one row for each phase: before, under and after the faults.
+The first table shows what the clients saw: the probes, the loads, and the traffic that a traffic probe judges. The
+second shows the calls through the other proxies, which normally go from the service to its dependencies. Both have one
+row for each phase: before, under and after the faults.
 """
 
 from __future__ import annotations

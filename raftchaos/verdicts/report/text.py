@@ -1,7 +1,4 @@
-"""The phrases and the rows of tables that all formats of a task's report share.
-
-A report describes a task. A *phase* is the period before, during or after the faults.
-"""
+"""The phrases and the rows of tables that all formats of a task's report share."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """Diagnoses: why a request failed under a fault, as far as the evidence shows.
 
-`raftchaos.verdicts.report.diagnosis` derives them from a report, and `raftchaos.verdicts.report.diagnosis_text`
-words them. A *dependency* is a server that the service calls through a proxy, and is identified by the name of that
-proxy.
+`raftchaos.verdicts.report.diagnosis` derives them from a report, and `raftchaos.verdicts.report.diagnosis_text` words
+them. A dependency is identified by the name of its proxy.
 """
 
 from __future__ import annotations

@@ -1,11 +1,7 @@
 """The report of a task as the API returns it: the faults that were injected and what all nodes observed.
 
-Time series in a report have one value for each *interval* of `intervalMs` milliseconds, starting at `startMs`. Totals
-are given for each *phase* of the task: before, during and after the faults. In type names, *period* is a synonym for
-phase.
-
-A *traffic probe* sends no requests of its own; it compares observed requests with its *expectations*, such as a limit
-on errors or latency.
+Time series in a report have one value for each interval of `intervalMs` milliseconds, starting at `startMs`. Totals are
+given for each *phase* of the task: before, during and after the faults. In type names, "period" is a synonym for phase.
 """
 
 from __future__ import annotations

@@ -1,9 +1,4 @@
-"""The API's requests and responses for tasks: validating, previewing, submitting and inspecting them.
-
-A fault's *effect* is a set of counters of what the fault did.
-
-A *traffic probe* evaluates observed requests instead of sending its own.
-"""
+"""The API's requests and responses for tasks: validating, previewing, submitting and inspecting them."""
 
 from __future__ import annotations
 

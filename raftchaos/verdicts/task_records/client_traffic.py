@@ -2,12 +2,12 @@
 
 A *client* is a source of requests that stands for the users of the service. There are three kinds:
 
-- a *probe*, which is a repeated check of the service;
-- a *load*, which is a stream of requests that raftchaos sends at a constant rate;
-- the traffic that a *traffic probe* observes at a proxy, normally the proxy in front of the service.
+- a probe;
+- a load;
+- the traffic that a traffic probe observes at a proxy, normally the proxy in front of the service.
 
 Other traffic through the proxies consists of the service's own calls, and is never counted as a client. Totals are kept
-for three *periods*: before the first fault, while a fault is active, and after the last. The time between two faults,
+for three periods: before the first fault, while a fault is active, and after the last. The time between two faults,
 such as a pause, belongs to none.
 """
 

@@ -1,15 +1,14 @@
 """Task records: what each node observed during a task, and how the records are merged into a report.
 
-A *traffic probe* evaluates observed traffic instead of sending its own requests. An *expectation* is a probe's limit on
-errors, latency or throughput, and a request is *bad* if it counts against an expectation. Times are in milliseconds
-since the Unix epoch, on the leader's clock.
+A request is bad if it counts against an expectation. Times are in milliseconds since the Unix epoch, on the leader's
+clock.
 
 A record divides the task's time into *spans* of equal length. The spans depend only on the task, so they are the same
 on all nodes, and records can be added up span by span.
 
-A record also totals the *operations* (such as database commands and queries) that passed through the node's proxies in
-each of three *periods*: before, during and after the faults. It has such totals for each proxy and each *client* too;
-see `raftchaos.verdicts.task_records.client_traffic`.
+A record also totals the operations (such as database commands and queries) that passed through the node's proxies in
+each of three periods: before, during and after the faults. It has such totals for each proxy and each client too; see
+`raftchaos.verdicts.task_records.client_traffic`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Plain-language explanations of finished tasks, built from their API views.
 
-A task lists the *reasons* for its verdict, and `raftchaos.verdicts.wording.sentences` provides a sentence for each
+A task lists the reasons for its verdict, and `raftchaos.verdicts.wording.sentences` provides a sentence for each
 reason. This module joins those sentences into one line, and puts a heading in front of them.
 
 When a run ends early, it records the cause as a keyword, such as `nodeFailed`. `explain_run_reason` translates that

@@ -1,7 +1,5 @@
 """The English sentences for the reasons of a verdict. This is the only module that formats a reason.
 
-A *reason* is a record with the facts behind the verdict of a task.
-
 Each function returns a clause without an initial capital or a final period, so that callers can join clauses. Every
 peer calls these functions to log the cluster's events, so they must not raise for any value that the types allow.
 Wherever a function has the parameter `plain`, it means the same as in `describe`.

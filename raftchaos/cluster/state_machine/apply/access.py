@@ -1,8 +1,5 @@
 """Handlers for the commands about tokens, certificate authorities (CAs) and node certificates.
 
-A peer's *incarnation* is a counter that increases every time the peer starts. An *API token* authenticates a caller of
-the API, and a *join token* lets a new peer join the cluster.
-
 The *signer* is the CA that signs new certificates. Rotating the CA takes three commands. `TrustAuthority` adds the new
 CA. `SignWith` makes the new CA the signer once every node trusts it. `DropAuthority` removes the old CA once every node
 has a new certificate.

@@ -1,6 +1,6 @@
 """Handlers for the commands that halt the cluster and lift halts.
 
-A *halt* is an emergency stop: every fault is reverted, and no new one starts until all halts have been lifted.
+No fault starts until all halts have been lifted.
 """
 
 from __future__ import annotations

@@ -1,10 +1,7 @@
 """Handlers for the commands that maintain the node registry and record the leader.
 
-In commands, `directory` holds the ID of the peer's data directory. An *incarnation* is a number that identifies one
-start of a peer. Commands about a node's status include the incarnation, so that a late command cannot affect a peer
-that has since restarted.
-
-A run is *live* while its faults may be active.
+In commands, `directory` holds the ID of the peer's data directory. Commands about a node's status include the
+incarnation, so that a late command cannot affect a peer that has since restarted.
 
 An *incident* is a restart, failure or degraded period of a node. Recent incidents are kept because they may explain why
 a service was unhealthy.

@@ -1,4 +1,4 @@
-"""Handlers for the commands about objectives. An objective's *owner* is the API caller that last saved it."""
+"""Handlers for the commands about objectives. An objective's owner is the API caller that last saved it."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """A transactional outbox, which keeps notices in the replicated state until every receiver has them.
 
-A *notice* is a message about an important event: an emergency stop, a fault that could not be reverted, or the verdict
-of an experiment. A *receiver* is an external system such as a webhook. Node configurations and commands call a receiver
-a `notifier`. Notices are kept only for the receivers that are configured on a registered node.
+Node configurations and commands call a receiver a `notifier`. Notices are kept only for the receivers that are
+configured on a registered node.
 
 Applying a command enqueues its notices. The leader delivers each notice, and then removes it with the command
 `NoticesDelivered`. If the leader dies in between, its successor delivers the notice again with the same ID. Each notice

@@ -1,12 +1,8 @@
 """Handlers for the life cycle of a run.
 
-The leader's *planner* creates the run with the status *planned*, and a node then asks to start it. The run is *granted*
-if it stays within the limits on simultaneous faults (the *blast radius*). The node then reports the run as *active*,
-and finally as *finished*. The final report includes the run's *effects*: counters of what each fault did. A planned run
-that cannot take place is *skipped*.
-
-A step has one *slot* for each run that it needs. If a run has to be repeated, its slot gets another run, and the runs
-of one slot are its *attempts*. An *incarnation* is a number that identifies one start of raftchaos on a node.
+The leader's planner creates the run with the status *planned*, and a node then asks to start it. The run is granted if
+it stays within the blast radius. The node then reports the run as active, and finally as *finished*. The final report
+includes the run's effects. A planned run that cannot take place is *skipped*.
 
 `Task.targets` holds the names of nodes. The `targets` of a run are what its faults affect there, such as proxies.
 """

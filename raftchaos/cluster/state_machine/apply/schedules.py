@@ -1,7 +1,7 @@
 """Handlers for the commands about schedules and freezes.
 
-A schedule *fires* when it is due, and each *firing* either starts a task or records why none was started. A schedule's
-*owner* is the API caller that last saved or resumed it. A *freeze* is a period during which no task is accepted.
+Each firing either starts a task or records why none was started. A schedule's owner is the API caller that last saved
+or resumed it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Handlers for the life cycle of a task, from its submission until it moves to the history of finished tasks.
 
-The code calls a task's experiment an `orchestration`. A run is *live* while its faults may be active. The *planner* is
-the part of the leader that decides what each task does next. A *hook* is an action that is called at the start or the
-end of a task.
+The code calls a task's experiment an `orchestration`.
 
 A task that ends early is first *wound down*: its planned runs are skipped, its live runs are reverted, and the status
 with which it will end is stored in `Task.final_status`. The task *finishes* once all runs have ended,

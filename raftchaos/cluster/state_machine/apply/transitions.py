@@ -1,7 +1,7 @@
 """The state transition tables of tasks and runs, which list every status change that a command may make.
 
-A run is *live* while its faults may be active. The *cause* of a transition is the command that triggers it, identified
-by the command's `kind` string. `docs/reference/statuses.md` is generated from the tables.
+The *cause* of a transition is the command that triggers it, identified by the command's `kind` string.
+`docs/reference/statuses.md` is generated from the tables.
 """
 
 from __future__ import annotations

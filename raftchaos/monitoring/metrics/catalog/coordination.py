@@ -1,9 +1,6 @@
 """Metrics about the cluster's nodes and leader, and about this peer's readiness, certificate and lease.
 
 A *drained* node gets no new work.
-
-A peer's *lease* is the time until which the peer may keep faults active without hearing from the leader. The peer
-renews its lease by sending heartbeats, called *pings*, to the leader.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Metrics about the faults that this peer injects and reverts, and about the results of its drift checks.
 
-A peer's *lease* is the time until which the peer may keep faults active without hearing from the cluster's leader.
-
-A periodic *drift check* compares the journal with the faults that are actually active on the machine.
+A periodic *drift check* compares the undo journal with the faults that are actually active on the machine.
 """
 
 from __future__ import annotations

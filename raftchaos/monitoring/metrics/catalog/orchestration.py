@@ -1,7 +1,6 @@
 """Metrics about tasks, their steps and their blast radius.
 
-Some metric names call a task an *orchestration*. An *iteration* is one pass through all steps of a task. The *blast
-radius* is the set of nodes that may have faults at the same time.
+Some metric names call a task an *orchestration*.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Metrics about the delivery of notifications, and about lines that could not be written to the audit trail.
-
-A *notification* reports an event, such as the end of an experiment. It is sent to *receivers*, which are
-webhooks or Slack channels.
-"""
+"""Metrics about the delivery of notifications, and about lines that could not be written to the audit trail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The *baseline*: what a service did before the first fault, with which its later behavior is compared.
+"""The baseline: what a service did before the first fault, with which its later behavior is compared.
 
 - `responses`: what the good responses to probes and loads looked like, and how long they took.
 - `statuses`: which HTTP redirects and client errors in the traffic through a proxy count as failures.

@@ -1,8 +1,8 @@
 """Attribute the calls to one dependency to the requests that caused them, from timing alone.
 
-A *source* is a probe or load that sends requests to a service. A *call* is one round trip from that service to the
-dependency. Requests carry no marker that the service would pass on, and the service also makes *background* calls, for
-example to poll a job queue. What tells them apart is that a request's calls begin while the request is in progress.
+A *source* is a probe or load that sends requests to a service. Requests carry no marker that the service would pass on,
+and the service also makes background calls, for example to poll a job queue. What tells the two kinds of calls apart is
+that a request's calls begin while the request is in progress.
 
 A *window* is the time in which a request was in progress. It is *isolated* if other sources were hardly active in it.
 Time in which no source was active is *idle*, and a *control* is a stretch of idle time that is as long as a window. If

@@ -2,7 +2,7 @@
 
 Applications often report a lost dependency with 401, or with an HTTP redirect to their login page. Healthy traffic
 contains such responses too, and a proxy cannot know which response a client should have got. It can only notice that
-they have become more common than in the *baseline*, the time before the first fault.
+they have become more common than in the baseline.
 
 The excess is measured with a token bucket. Each request earns a fraction of a token that is slightly above the
 baseline's share of such responses, and each such response spends one token. A response that finds no token is in

@@ -1,4 +1,4 @@
-"""Causes other than the faults that can explain a *breach*, the violation of an expectation.
+"""Causes other than the faults that can explain a breach.
 
 - `confounders`: events such as a lost node, or the faults of another experiment.
 - `confinement`: whether the faults of another experiment could have reached the service.

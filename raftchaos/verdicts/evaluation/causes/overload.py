@@ -14,8 +14,6 @@ experiments often run on busy machines. It explains a breach of an expectation o
 
 A service may also be short of resources on a machine that raftchaos does not see. The sign of this is that it was too
 slow too often before the faults, which explains a proportionate delay in the same way.
-
-The *baseline* is the time before the first fault. A request is *bad* if it failed or was too slow.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The rules for a service's answers to its HTTP clients. Each route is compared with its own baseline.
 
-A request is *bad* if it failed or was late. Only a route that worked before the faults can prove a failure, but bad
-requests of any route rule out that the service has survived.
+Only a route that worked before the faults can prove a failure, but bad requests of any route rule out that the service
+has survived.
 
 Some services hide the loss of a dependency behind a 401, a 404 or an HTTP redirect. Such *declined* requests count as
 failed in a second in which they are the majority of a route that usually has few.

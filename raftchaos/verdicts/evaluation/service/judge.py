@@ -2,7 +2,7 @@
 
 The judgment has three steps:
 
-1. The *baseline*, the records before the first fault, shows the usual routes, processes and kinds of message.
+1. The records of the baseline show the usual routes, processes and kinds of message.
 2. The service must *recover* from the latest fault in all three respects. A task does not go on to its next fault
    before that, so earlier recoveries need no second look.
 3. What happened *under the faults* decides between survived, degraded and resumed. A crash that cuts off clients, a
