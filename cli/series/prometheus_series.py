@@ -15,6 +15,7 @@ from typing import Final
 from raftchaos.cli.series.prometheus_server import FEWER_SERIES_HINT
 from raftchaos.common.errors import UsageError
 from raftchaos.measurements.probe_failures import MonitoringFailed, QueryRejected
+from raftchaos.probes.access.interface import ProbeUnavailableError
 from raftchaos.probes.metrics.client import PrometheusClient
 from raftchaos.probes.metrics.promql import (
     MIN_CHANGES_PER_RESET,
@@ -25,7 +26,6 @@ from raftchaos.probes.metrics.promql import (
     quote_label,
 )
 from raftchaos.probes.metrics.responses import Series
-from raftchaos.probes.probers.base import ProbeUnavailableError
 
 _MAX_POINTS: Final = 11_000  # Prometheus refuses a range with more steps.
 _STEPS: Final = (15, 60, 300, 900, 3600, 21_600, 86_400)  # Each divides a day, so that seasons are whole steps.

@@ -14,9 +14,9 @@ from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.common.errors import UsageError
 from raftchaos.measurements import probe_failures
 from raftchaos.measurements.probe_failure_text import describe_failure
+from raftchaos.probes.access.interface import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.catalog.base import WebParameters, is_url
 from raftchaos.probes.metrics.client import PrometheusClient, RequestLimits
-from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.runtime.access import DirectAccess
 
 TOKEN_VARIABLE: Final = "RAFTCHAOS_PROMETHEUS_TOKEN"

@@ -183,6 +183,13 @@ class SlowResponse(ServiceFailure, frozen=True, tag="slowResponse"):
     limit_ms: Finite
 
 
+def check_latency(limit_ms: float | None, elapsed_ms: float) -> SlowResponse | None:
+    """Check that a response took less than the limit, if there is one."""
+    if limit_ms is None or elapsed_ms < limit_ms:
+        return None
+    return SlowResponse(elapsed_ms, limit_ms)
+
+
 class UnexpectedStatus(ServiceFailure, frozen=True, tag="unexpectedStatus"):
     """The HTTP status matches nothing in `expected`, which lists codes such as "200" and classes such as "2xx"."""
 

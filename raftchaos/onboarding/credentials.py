@@ -17,8 +17,8 @@ from urllib.parse import parse_qsl, unquote_plus, urlsplit
 from raftchaos.common.errors import HostEnvironmentError, UsageError
 from raftchaos.common.system.files import write_atomically
 from raftchaos.onboarding.http_request import PASSWORD_NAME, HttpRequest, Json, path_of
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER, SECRET_KEY
 from raftchaos.probes.runtime.secret_files import secret_folder_name
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, SECRET_KEY
 
 _CREDENTIAL_NAME: Final = re.compile(
     r"auth(?!or(?!iz))|cookie|token|secret|session|signature|credential|jwt|[cx]srf|(api|access|master|private).?key"

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, urljoin, urlsplit
 
 from raftchaos.common.errors import UsageError
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, parse_json_body
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER, parse_json_body
 
 Json = dict[str, Any]
 

@@ -17,7 +17,7 @@ from raftchaos.onboarding.browser import Browser, Page, Visit
 from raftchaos.onboarding.correlation import correlate
 from raftchaos.onboarding.credentials import Secrets
 from raftchaos.onboarding.http_request import FORM_MEDIA_TYPE, HttpRequest, Json, iter_strings, origin_of, resolve_link
-from raftchaos.probes.spec.http_requests import parse_json_body
+from raftchaos.probes.catalog.http_requests import parse_json_body
 
 TOKEN_PLACEHOLDER: Final = "${token}"
 _TOKEN_NAMES: Final = (

@@ -57,7 +57,7 @@ async def check_readiness(probes: Iterable[ResolvedProbe], secret_dir: Path) -> 
 
 async def _check_probe(probe: ResolvedProbe, secret_dir: Path) -> str | None:
     """Run a probe as a peer would, including its login. Return why it failed, or None if it passed."""
-    from raftchaos.probes.probers.base import ProbePolicy
+    from raftchaos.probes.access.interface import ProbePolicy
     from raftchaos.probes.runtime.runner import create_prober, run_probe_once
 
     prober = create_prober(probe, ProbePolicy(secret_dir=secret_dir))

@@ -16,7 +16,7 @@ from raftchaos.experiments.spec.safety import Safety
 from raftchaos.experiments.spec.variables import render_document
 from raftchaos.experiments.statuses import CoordinationMode
 from raftchaos.faults.spec.safeguards import SELF_HARM
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, parse_json_body
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER, parse_json_body
 
 _SAFETY_DEFAULTS: Final = Safety().to_document()
 _SECRET_FIELD_NAME: Final = re.compile("auth|passw|cookie|token|secret|key", re.IGNORECASE)

@@ -29,9 +29,9 @@ from yarl import URL
 from raftchaos.common.schema.json_paths import find_all
 from raftchaos.common.subprocesses import sandbox
 from raftchaos.common.system import logs, portability
+from raftchaos.probes.access.interface import ProbeAccess, ProbePolicy
 from raftchaos.probes.catalog import PROBES, probe_type
 from raftchaos.probes.load.runner import send_loads
-from raftchaos.probes.probers.base import ProbeAccess, ProbePolicy
 from raftchaos.probes.runtime.access import AssignedOperations, SandboxedAccess, UnsandboxedAccess
 from raftchaos.probes.runtime.broker import Broker, BrokeredEventLoop
 from raftchaos.probes.runtime.broker_helpers import run_privileged_helper, run_unprivileged_helper

@@ -1491,7 +1491,7 @@ MUTANTS = (
     ),
     Mutant(
         "probes cannot reach cloud metadata services",
-        "probes.runtime.unprivileged_ops:_refuse_link_local",
+        "probes.access.unprivileged_ops:_refuse_link_local",
         "is_link_local",
         "unit/probes/test_unprivileged_ops.py",
     ),

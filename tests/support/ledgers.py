@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.access.interface import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.results.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.spec.load_parameters import LoadParameters

@@ -97,7 +97,7 @@ from raftchaos.experiments.validation.steps import (
 from raftchaos.experiments.validation.unsupported_formats import migration_advice, unsupported_tool
 from raftchaos.faults.spec.registry import FAULTS, traits_of
 from raftchaos.faults.spec.resolved import Condition, PodRule, ResolvedFault, ResolvedStep, StepStage
-from raftchaos.probes.spec.http_requests import FIELDS_WITH_SECRETS
+from raftchaos.probes.catalog.http_requests import FIELDS_WITH_SECRETS
 from raftchaos.probes.spec.resolved import ProbePhase
 
 

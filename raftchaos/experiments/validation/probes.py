@@ -27,7 +27,7 @@ from raftchaos.experiments.validation.faults import ValidationContext, check_ser
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.catalog import PROBES, probe_type
 from raftchaos.probes.catalog.base import DEFAULT_ERROR_SHARE, EvidenceSource, PolledExpected, ProbeType
-from raftchaos.probes.spec.http_requests import FIELDS_WITH_SECRETS
+from raftchaos.probes.catalog.http_requests import FIELDS_WITH_SECRETS
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 lazy from raftchaos.probes.catalog import traffic
 

@@ -17,7 +17,7 @@ from raftchaos.common.schema.violations import InvalidValue
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.secrets import placeholder, without_secrets
 from raftchaos.experiments.validation.faults import ValidationContext
-from raftchaos.probes.spec.http_requests import PLACEHOLDER
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER
 
 _CREDENTIAL_HEADER: Final = re.compile(r"authorization$|api-?key$|(token|secret|password|-auth)$", re.IGNORECASE)
 _CREDENTIAL_COOKIE: Final = re.compile(r"(sess|sid|token|auth)[^=;]*=", re.IGNORECASE)

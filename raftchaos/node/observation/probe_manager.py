@@ -39,7 +39,7 @@ from raftchaos.node.observation.analytics_feed import AnalyticsFeed
 from raftchaos.node.observation.public_traffic import PublicTraffic
 from raftchaos.node.observation.report_store import ReportStore
 from raftchaos.node.observation.service_observers import ServiceObservers
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.runtime.ipc import LoadResult, ProbeResult
 from raftchaos.probes.runtime.query_process import QueryProcess
 from raftchaos.probes.runtime.supervisor import LoadProcess, ProbeProcess

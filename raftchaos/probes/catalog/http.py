@@ -8,7 +8,7 @@ from typing import Annotated, Any
 from raftchaos.common.schema.values import HttpToken, RequestBody, StatusPatterns
 from raftchaos.common.schema.violations import Violation
 from raftchaos.probes.catalog.base import EvidenceSource, Latency, PolledExpected, ProbeType, WebParameters
-from raftchaos.probes.spec.http_requests import (
+from raftchaos.probes.catalog.http_requests import (
     ExpectedBody,
     ExpectedHeaders,
     Form,

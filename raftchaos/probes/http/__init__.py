@@ -1,6 +1,5 @@
 """The HTTP requests of probes, loads and write audits: logins, sequences, and the checks of their responses.
 
-- `prober` is the `http` probe.
 - `session` logs in, and `sequence` sends requests one after the other.
 - `request_rendering` inserts secrets and captured values into a request. `captures` and `cookies` take values from a
   response, and `redaction` keeps them out of failure messages.

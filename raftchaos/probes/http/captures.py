@@ -11,10 +11,10 @@ from raftchaos.common import limits
 from raftchaos.common.schema.json_paths import find_all
 from raftchaos.common.schema.safe_regex import extract
 from raftchaos.measurements.probe_failures import JsonBodyTooLarge
+from raftchaos.probes.access.interface import ProbeUnavailableError
+from raftchaos.probes.catalog.http_requests import Capture
 from raftchaos.probes.http.cookies import CookieStore
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.probers.base import ProbeUnavailableError
-from raftchaos.probes.spec.http_requests import Capture
 
 CapturedValue = str | int | float | bool
 

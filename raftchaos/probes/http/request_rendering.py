@@ -14,9 +14,15 @@ from urllib.parse import quote, quote_plus, urlencode, urljoin, urlsplit
 from multidict import CIMultiDict
 
 from raftchaos.probes.catalog.base import SecretReference
+from raftchaos.probes.catalog.http_requests import (
+    PLACEHOLDER,
+    SECRET_KEY,
+    RequestPlan,
+    SequenceRequest,
+    parse_json_body,
+)
 from raftchaos.probes.http.captures import CapturedValue, as_text
 from raftchaos.probes.http.service_client import HttpRequest
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, SECRET_KEY, RequestPlan, SequenceRequest, parse_json_body
 
 _FORM_MEDIA_TYPE: Final = "application/x-www-form-urlencoded"
 _JSON_MEDIA_TYPE: Final = "application/json"

@@ -34,16 +34,16 @@ from raftchaos.measurements.probe_failures import (
     JsonValueMismatch,
     RedirectChanged,
     ResponseFailure,
-    SlowResponse,
     UnexpectedStatus,
     excerpt,
 )
+from raftchaos.probes.access.cpu_limit import call_with_cpu_limit, check_text
+from raftchaos.probes.access.interface import ProbeUnavailableError
 from raftchaos.probes.catalog.http import HttpExpected
+from raftchaos.probes.catalog.http_requests import BodyExpected, ResponseExpected
 from raftchaos.probes.http import response_shape
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.probers.base import ProbeUnavailableError, call_with_cpu_limit, check_text
 from raftchaos.probes.results.response_shapes import ResponseBaseline, ResponseShape, merge_baselines
-from raftchaos.probes.spec.http_requests import BodyExpected, ResponseExpected
 
 Expectation = ResponseExpected | HttpExpected
 
@@ -112,13 +112,6 @@ def check_response(
     if failure is None and baseline is not None and _is_comparable(expected, response, baseline):
         failure = _compare_with_baseline(expected, response, baseline)
     return failure
-
-
-def check_latency(limit_ms: float | None, elapsed_ms: float) -> SlowResponse | None:
-    """Check that a response took less than the limit, if there is one."""
-    if limit_ms is None or elapsed_ms < limit_ms:
-        return None
-    return SlowResponse(elapsed_ms, limit_ms)
 
 
 def _status_class(status: int) -> str:

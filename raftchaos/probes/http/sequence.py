@@ -13,16 +13,23 @@ from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import quote
 
-from raftchaos.measurements.probe_failures import MAX_EXCERPT_LENGTH, CaptureFailed, RequestFailure
+from raftchaos.measurements.probe_failures import MAX_EXCERPT_LENGTH, CaptureFailed, RequestFailure, check_latency
+from raftchaos.probes.access.cpu_limit import call_with_cpu_limit
+from raftchaos.probes.access.interface import ProbeUnavailableError
+from raftchaos.probes.catalog.http_requests import (
+    UNIQUE_NAME,
+    UUID_NAME,
+    RequestPlan,
+    ResponseExpected,
+    SequenceRequest,
+)
 from raftchaos.probes.http.captures import CapturedValue, as_text, capture_value
 from raftchaos.probes.http.cookies import CookieStore, cookie_values
 from raftchaos.probes.http.redaction import redact_failure, redact_location, redact_response
 from raftchaos.probes.http.request_rendering import RequestRenderer
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.http.response_checks import Expectation, ResponseChecker, check_latency, check_response
+from raftchaos.probes.http.response_checks import Expectation, ResponseChecker, check_response
 from raftchaos.probes.http.service_client import HttpRequest, ServiceUnreachableError
-from raftchaos.probes.probers.base import ProbeUnavailableError, call_with_cpu_limit
-from raftchaos.probes.spec.http_requests import UNIQUE_NAME, UUID_NAME, RequestPlan, ResponseExpected, SequenceRequest
 
 Sender = Callable[[HttpRequest, SequenceRequest], Awaitable[HttpResponse]]
 """A function that sends a request. It also receives the declaration from which the request was rendered."""

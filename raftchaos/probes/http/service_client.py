@@ -41,12 +41,12 @@ from raftchaos.measurements.probe_failures import (
     TlsHandshakeFailed,
     TunnelRejected,
 )
+from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.access.unprivileged_ops import AddressBlockedError, read_ca_certificates, resolve_host
 from raftchaos.probes.catalog.base import WebParameters
+from raftchaos.probes.catalog.http_requests import RequestPlan
 from raftchaos.probes.http.redaction import redact_response
 from raftchaos.probes.http.response import HttpResponse, read_response
-from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.runtime.unprivileged_ops import AddressBlockedError, read_ca_certificates, resolve_host
-from raftchaos.probes.spec.http_requests import RequestPlan
 from raftchaos.probes.spec.load_parameters import LoadParameters
 
 _LOCAL_RESOURCE_ERRNOS: Final = frozenset(

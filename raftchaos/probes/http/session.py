@@ -40,6 +40,8 @@ from raftchaos.measurements.probe_failures import (
     SequenceFailed,
     SlowResponse,
 )
+from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.catalog.http_requests import RequestPlan, ResponseExpected, SequenceRequest
 from raftchaos.probes.http.response import HttpResponse, read_and_drain_response, read_response, retry_after_seconds
 from raftchaos.probes.http.response_checks import check_response
 from raftchaos.probes.http.sequence import ClientState, ResponseCheck, Sender, SequenceRun
@@ -50,8 +52,6 @@ from raftchaos.probes.http.service_client import (
     ResponseReader,
     ServiceClient,
 )
-from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.spec.http_requests import RequestPlan, ResponseExpected, SequenceRequest
 
 log = logging.getLogger(__name__)
 

@@ -26,8 +26,10 @@ from raftchaos.measurements.probe_failures import (
     SenderOverloaded,
     SenderWithoutLease,
     TooManyOpenRequests,
+    check_latency,
 )
-from raftchaos.probes.http.response_checks import ResponseChecker, check_latency
+from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.http.sequence import ExpectationCheck
 from raftchaos.probes.http.service_client import (
     DNS_CACHE_SECONDS,
@@ -37,7 +39,6 @@ from raftchaos.probes.http.service_client import (
     request_failure,
 )
 from raftchaos.probes.http.session import HttpSession
-from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.load_schedule import request_due_seconds
 

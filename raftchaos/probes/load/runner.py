@@ -20,9 +20,9 @@ from raftchaos.measurements.call_log import RequestPeriod, merge_periods
 from raftchaos.measurements.failure_counts import FailureCounts, merge_failure_counts
 from raftchaos.measurements.probe_failures import ProbeFailure
 from raftchaos.measurements.traffic_bucket import LOAD, PendingRequests, TrafficBucket, endpoint_of_load
+from raftchaos.probes.access.interface import ProbeAccess
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.load.generator import LoadGenerator, RequestResult
-from raftchaos.probes.probers.base import ProbeAccess
 from raftchaos.probes.results.write_audit import WriteAuditRequest
 from raftchaos.probes.runtime.ipc import LoadAssignment, LoadReport, LoadResult, MainProcessChannel
 from raftchaos.probes.spec.resolved import ResolvedLoad

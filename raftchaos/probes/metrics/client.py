@@ -29,6 +29,7 @@ from raftchaos.measurements.probe_failures import (
     QueryRejected,
     excerpt,
 )
+from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.catalog.base import WebParameters
 from raftchaos.probes.http.response import HttpResponse, read_response, retry_after_seconds
 from raftchaos.probes.http.service_client import ServiceClient, ServiceUnreachableError
@@ -45,7 +46,6 @@ from raftchaos.probes.metrics.responses import (
     decode_instant,
     decode_managed_alerts,
 )
-from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
 
 _DEFAULT_PAUSE_SECONDS: Final = 5.0
 """The pause after the status 429 without `Retry-After`, with which Mimir and Thanos say that their queue is full."""

@@ -20,8 +20,9 @@ from raftchaos.measurements.probe_failures import (
     ScrapeIntervalUnknown,
     SeriesNotScraped,
 )
+from raftchaos.probes.access.cpu_limit import call_with_cpu_limit
+from raftchaos.probes.access.interface import ProbeUnavailableError
 from raftchaos.probes.metrics.promql import PromQlError, Selector, find_selectors
-from raftchaos.probes.probers.base import ProbeUnavailableError, call_with_cpu_limit
 from raftchaos.probes.results.metric_timing import MetricReading, QueryTiming, SeriesCounts
 
 _MAX_SELECTORS: Final = 32

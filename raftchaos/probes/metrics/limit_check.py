@@ -13,12 +13,12 @@ from itertools import chain
 from typing import Final, NamedTuple, Protocol
 
 from raftchaos.measurements.probe_failures import Comparison, LimitUnreachable
+from raftchaos.probes.access.cpu_limit import call_with_cpu_limit
 from raftchaos.probes.catalog.prometheus import PrometheusExpected
 from raftchaos.probes.metrics.expressions import Call, Expression, HistogramQuantile, Metric, parse, walk
 from raftchaos.probes.metrics.inspector import MetricsServer
 from raftchaos.probes.metrics.promql import PromQlError, format_labels
 from raftchaos.probes.metrics.value_range import ANY_VALUE, Interval, Labels, RangeCalculator, has_fixed_buckets
-from raftchaos.probes.probers.base import call_with_cpu_limit
 
 _MAX_RULE_DEPTH: Final = 3
 """Recording rules are followed through this many levels. A metric beyond them can have any value."""

@@ -15,6 +15,8 @@ from raftchaos.measurements.probe_failures import (
     RecordingRuleUnknown,
     SeriesNotScraped,
 )
+from raftchaos.probes.access.cpu_limit import call_with_cpu_limit
+from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.metrics.client import Pauses, PrometheusClient, RequestLimits
 from raftchaos.probes.metrics.inspector import QueryInspector
 from raftchaos.probes.metrics.limit_check import find_unreachable_limit
@@ -46,7 +48,6 @@ from raftchaos.probes.metrics.queries import (
     TooManySeries,
 )
 from raftchaos.probes.metrics.responses import Sample
-from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError, call_with_cpu_limit
 
 _LOOKBACK_MS: Final = 300_000
 """By default, Prometheus regards a sample as current for this long."""

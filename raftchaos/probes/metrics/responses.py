@@ -22,8 +22,8 @@ from raftchaos.measurements.probe_failures import (
     UnsupportedResultType,
     excerpt,
 )
+from raftchaos.probes.access.interface import ProbeUnavailableError
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.probers.base import ProbeUnavailableError
 
 _HARMLESS_WARNING: Final = re.compile(r"PromQL info:|No StoreAPIs matched")
 """The warnings that leave a result complete: advice on a query, which Prometheus 2 lists among its warnings, and

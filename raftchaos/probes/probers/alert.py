@@ -19,11 +19,11 @@ from raftchaos.measurements.probe_failures import (
     NoMatchingAlertRule,
     ProbeFailure,
 )
+from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.catalog.alert import AlertExpected, AlertParameters
 from raftchaos.probes.metrics.inspector import QueryInspector
 from raftchaos.probes.metrics.promql import format_labels
 from raftchaos.probes.metrics.responses import Alert, Answer, Labels, ManagedAlert, Rule, RuleGroup, RuleGroups
-from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.probers.prometheus import MonitoringProber
 from raftchaos.probes.results.metric_timing import MetricReading, QueryTiming
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from raftchaos.common.network.kubernetes import Json, count_restarts, is_pod_ready
 from raftchaos.measurements.probe_failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
+from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.catalog.kubernetes import KubernetesExpected, KubernetesParameters
-from raftchaos.probes.probers.base import ProbeAccess, Prober, ProbeUnavailableError
+from raftchaos.probes.probers.base import Prober
 
 
 class KubernetesProber(Prober):

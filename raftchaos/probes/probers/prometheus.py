@@ -23,6 +23,7 @@ from raftchaos.measurements.probe_failures import (
     RangeTooShort,
     ScrapeIntervalUnknown,
 )
+from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.catalog.base import WebParameters
 from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
 from raftchaos.probes.metrics.client import PrometheusClient, RequestLimits, ServerTime
@@ -30,7 +31,7 @@ from raftchaos.probes.metrics.inspector import QueryInspector
 from raftchaos.probes.metrics.limit_check import find_unreachable_limit
 from raftchaos.probes.metrics.promql import format_labels
 from raftchaos.probes.metrics.responses import Series
-from raftchaos.probes.probers.base import ProbeAccess, Prober, ProbeUnavailableError
+from raftchaos.probes.probers.base import Prober
 from raftchaos.probes.results.metric_timing import MetricReading
 
 _EMPTY_CAUSES: Final = (RangeTooShort, ScrapeIntervalUnknown)  # These explain an empty result.

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 
 from raftchaos.common.network.address import parse_address
-from raftchaos.measurements.probe_failures import PendingOperation, ProbeFailure
+from raftchaos.measurements.probe_failures import PendingOperation, ProbeFailure, check_latency
+from raftchaos.probes.access.interface import ProbeAccess
 from raftchaos.probes.catalog.tcp import TcpExpected, TcpParameters
-from raftchaos.probes.http.response_checks import check_latency
 from raftchaos.probes.http.service_client import ServiceClient, ServiceUnreachableError
-from raftchaos.probes.probers.base import ProbeAccess, Prober
+from raftchaos.probes.probers.base import Prober
 
 
 class TcpProber(Prober):

@@ -4,5 +4,6 @@
 - `runner` runs each prober at its interval.
 - `query_process` supervises the process for queries and limits their rate, and `query_runner` is its main loop.
 - `access` implements `ProbeAccess`, `broker` sends requests to the helpers, and `broker_helpers` serves the requests.
-- `unprivileged_ops`, `privileged_ops` and `secret_files` contain the operations that the helpers perform.
+- `privileged_ops` and `secret_files` contain the operations of the privileged helper. Those of the unprivileged one
+  are in `raftchaos.probes.access.unprivileged_ops`.
 """

@@ -14,11 +14,11 @@ from typing import Any
 
 from raftchaos.common.system.threads import DedicatedThread
 from raftchaos.measurements.probe_failures import HelperFailed
-from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.access.interface import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.access.unprivileged_ops import ConnectingSocket, start_connect
 from raftchaos.probes.runtime.broker import Broker, BrokeredWorker
 from raftchaos.probes.runtime.ipc import AnyAssignment, ProbeAssignment, QueryAssignment
 from raftchaos.probes.runtime.privileged_ops import OperationOwner, PrivilegedOperation
-from raftchaos.probes.runtime.unprivileged_ops import ConnectingSocket, start_connect
 
 
 class DirectAccess:

@@ -1,7 +1,7 @@
 """The remote procedure calls through which the sandboxed probe process uses its helper processes.
 
 The probe process checks the health of services. The helpers perform the operations that the sandbox forbids
-(`raftchaos.probes.runtime.unprivileged_ops` and `raftchaos.probes.runtime.privileged_ops`). A request is one message
+(`raftchaos.probes.access.unprivileged_ops` and `raftchaos.probes.runtime.privileged_ops`). A request is one message
 with a function's name and arguments. Each request carries its own reply socket, so that no request waits for another.
 Closing the reply socket cancels the request.
 
@@ -24,8 +24,8 @@ from msgspec import convert
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.common.system.threads import DedicatedThread, shielded
 from raftchaos.measurements.probe_failures import HelperFailed, ProbeFailure
-from raftchaos.probes.probers.base import ProbeUnavailableError
-from raftchaos.probes.runtime.unprivileged_ops import AddressBlockedError, ConnectingSocket, start_connect
+from raftchaos.probes.access.interface import ProbeUnavailableError
+from raftchaos.probes.access.unprivileged_ops import AddressBlockedError, ConnectingSocket, start_connect
 
 _RECV_BYTES: Final = 65_536
 _MAX_CONCURRENT_REQUESTS: Final = 1_000  # Each request may need a thread.

@@ -21,16 +21,11 @@ from raftchaos.common import limits
 from raftchaos.common.records.frames import frame_receiver
 from raftchaos.common.system import logs
 from raftchaos.common.system.threads import DedicatedThread
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.access.interface import ProbePolicy
+from raftchaos.probes.access.unprivileged_ops import read_ca_certificates, read_public_file, resolve_host, start_connect
 from raftchaos.probes.runtime.access import AssignedOperations
 from raftchaos.probes.runtime.broker import serve_requests
 from raftchaos.probes.runtime.ipc import AnyAssignment
-from raftchaos.probes.runtime.unprivileged_ops import (
-    read_ca_certificates,
-    read_public_file,
-    resolve_host,
-    start_connect,
-)
 
 _READ_BYTES: Final = 65_536
 # Before exiting, the helper waits this long for the probe process's last log lines.

@@ -27,12 +27,12 @@ from raftchaos.common.subprocesses import spawn
 from raftchaos.common.subprocesses.plugin_files import plugin_executable, run_as_owner_options
 from raftchaos.common.system.threads import DedicatedThread
 from raftchaos.measurements.probe_failures import HelperFailed
+from raftchaos.probes.access.interface import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.catalog import probe_type
 from raftchaos.probes.catalog.base import WebParameters
 from raftchaos.probes.catalog.command import CommandParameters
 from raftchaos.probes.catalog.kubernetes import KubernetesParameters
 from raftchaos.probes.catalog.process import ProcessParameters
-from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.runtime.secret_files import read_secrets
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedProbe

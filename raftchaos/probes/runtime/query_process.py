@@ -14,6 +14,7 @@ from raftchaos.common.records.frames import frame_receiver
 from raftchaos.common.records.record import Record
 from raftchaos.common.system.clock import Clock
 from raftchaos.measurements.probe_failures import MeasurementTimeout, ProbeCrashed
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.catalog.prometheus import PrometheusExpected, PrometheusParameters
 from raftchaos.probes.metrics.queries import (
     QUERY_TIMEOUT_SECONDS,
@@ -33,7 +34,6 @@ from raftchaos.probes.metrics.queries import (
     RawCounterQuery,
     TimingQuery,
 )
-from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.ipc import QueryAssignment, QueryReport
 from raftchaos.probes.runtime.supervisor import OnDemandProcess
 

@@ -6,10 +6,10 @@ import asyncio
 import logging
 
 from raftchaos.measurements.probe_failures import ProbeCrashed
+from raftchaos.probes.access.interface import ProbeAccess
 from raftchaos.probes.metrics.client import Pauses
 from raftchaos.probes.metrics.queries import MetricQuery
 from raftchaos.probes.metrics.query_handler import QueryHandler
-from raftchaos.probes.probers.base import ProbeAccess
 from raftchaos.probes.runtime.ipc import MainProcessChannel, QueryAssignment, QueryReport
 
 log = logging.getLogger(__name__)

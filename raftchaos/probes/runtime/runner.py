@@ -26,12 +26,15 @@ from raftchaos.measurements.probe_failures import (
     ResponseTimeout,
     UnsupportedProbe,
 )
+from raftchaos.probes.access.interface import ProbeAccess, ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.catalog import probe_type
-from raftchaos.probes.http.prober import HttpProber
 from raftchaos.probes.probers.alert import AlertProber
-from raftchaos.probes.probers.base import ProbeAccess, ProbePolicy, Prober, ProbeUnavailableError
+from raftchaos.probes.probers.base import Prober
+from raftchaos.probes.probers.command import CommandProber
+from raftchaos.probes.probers.file import FileProber
+from raftchaos.probes.probers.http import HttpProber
 from raftchaos.probes.probers.kubernetes import KubernetesProber
-from raftchaos.probes.probers.local import CommandProber, FileProber, ProcessProber
+from raftchaos.probes.probers.process import ProcessProber
 from raftchaos.probes.probers.prometheus import PrometheusProber
 from raftchaos.probes.probers.tcp import TcpProber
 from raftchaos.probes.results.response_shapes import ResponseBaseline

@@ -21,8 +21,8 @@ from yarl import URL
 from raftchaos.common.schema.error_text import format_expectation
 from raftchaos.common.system.files import read_regular_file
 from raftchaos.measurements.probe_failures import HelperFailed, SecretUnavailable
+from raftchaos.probes.access.interface import ProbeUnavailableError
 from raftchaos.probes.catalog.base import WebParameters
-from raftchaos.probes.probers.base import ProbeUnavailableError
 from raftchaos.probes.spec.load_parameters import LoadParameters
 
 MAX_SECRET_LENGTH: Final = 8 * 1024

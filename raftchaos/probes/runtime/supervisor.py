@@ -19,7 +19,7 @@ from raftchaos.common.records.record import Record
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.subprocesses.child import ChildProcess
 from raftchaos.common.system.clock import Clock
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.results.response_shapes import ResponseBaseline
 from raftchaos.probes.results.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.probes.runtime.ipc import (

@@ -17,7 +17,7 @@ from raftchaos.common.schema.values import Description, HttpToken, RequestBody, 
 from raftchaos.common.schema.violations import DuplicateName, FieldConflict, InvalidValue, Violation
 from raftchaos.probes.catalog.base import FilePath, ProbeHeaders, Url
 from raftchaos.probes.catalog.http import HttpExpected
-from raftchaos.probes.spec.http_requests import (
+from raftchaos.probes.catalog.http_requests import (
     Form,
     Login,
     RequestPath,

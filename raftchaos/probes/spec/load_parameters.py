@@ -10,7 +10,7 @@ from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.values import HttpToken, RequestBody
 from raftchaos.common.schema.violations import FieldConflict, Violation
 from raftchaos.probes.catalog.base import Address, FilePath, ProbeHeaders
-from raftchaos.probes.spec.http_requests import (
+from raftchaos.probes.catalog.http_requests import (
     Form,
     Login,
     RequestPlan,

@@ -15,7 +15,7 @@ from raftchaos.common.schema.base import ONE_OR_MORE, UNIQUE_ITEMS, Constraint, 
 from raftchaos.common.schema.secrets import SECRET_URL
 from raftchaos.common.schema.violations import FieldConflict, Violation
 from raftchaos.probes.catalog.base import CONNECTS_TO_URL, is_url
-from raftchaos.probes.spec.http_requests import Requests
+from raftchaos.probes.catalog.http_requests import Requests
 
 RECORD_PLACEHOLDER: Final = "{record}"
 """The placeholder in a load's requests that is replaced by the name of a record."""

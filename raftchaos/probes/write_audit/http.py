@@ -25,14 +25,14 @@ from raftchaos.measurements.probe_failures import (
     StoreRequestFailed,
     UnexpectedStatus,
 )
+from raftchaos.probes.access.interface import ProbeAccess
 from raftchaos.probes.catalog.base import SecretReference
+from raftchaos.probes.catalog.http_requests import ResponseExpected, SequenceRequest, split_origin
 from raftchaos.probes.http.response import HttpResponse, drain_response
 from raftchaos.probes.http.response_checks import ResponseChecker, check_response
 from raftchaos.probes.http.sequence import ExpectationCheck
 from raftchaos.probes.http.service_client import HttpRequest, ServiceClient, fetch_secrets
 from raftchaos.probes.http.session import HttpSession
-from raftchaos.probes.probers.base import ProbeAccess
-from raftchaos.probes.spec.http_requests import ResponseExpected, SequenceRequest, split_origin
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.write_audit import RECORD_PLACEHOLDER
 

@@ -31,9 +31,9 @@ from raftchaos.measurements.probe_failures import (
     StoreRequestFailed,
     TooManyWrites,
 )
+from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.http.service_client import request_failure
-from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.results.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
 from raftchaos.probes.write_audit.http import StoreOperationError, open_http_stores
 

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from raftchaos.common.errors import UsageError
 from raftchaos.probes.catalog.base import SecretReference, is_url
 from raftchaos.probes.catalog.http import HttpExpected
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER, SequenceRequest, parse_json_body, split_origin
 from raftchaos.probes.spec.application import ApplicationRequest, ApplicationSpec
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest, parse_json_body, split_origin
 from raftchaos.scan.inputs.remote_calls import remote_call
 
 SAFE_METHODS: Final = ("GET", "HEAD", "OPTIONS")

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl
 
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest, parse_json_body
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER, SequenceRequest, parse_json_body
 
 _NAME: Final = re.compile(r"[A-Za-z_$][\w$./:-]{0,79}", re.ASCII)
 _VALUE_IN_NAME: Final = re.compile(

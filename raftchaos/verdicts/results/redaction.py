@@ -19,7 +19,7 @@ from raftchaos.experiments.secrets import without_secrets
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.probes.catalog import probe_type
-from raftchaos.probes.spec.http_requests import split_origin
+from raftchaos.probes.catalog.http_requests import split_origin
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from raftchaos.verdicts.results.tasks import FaultView

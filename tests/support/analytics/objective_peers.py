@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.runtime.query_process import QueryProcess
 from tests.support.processes.cluster_driver import PeerProcess, wait_until
 

@@ -12,7 +12,7 @@ from typing import Any, Self
 from aiohttp import web
 
 from raftchaos.measurements.probe_failures import ProbeFailure
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once
 from raftchaos.probes.spec.resolved import ResolvedProbe
 

@@ -11,7 +11,7 @@ from typing import Final
 from aiohttp import web
 
 from raftchaos.common.network.http_client import http_session
-from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.engine import Engine

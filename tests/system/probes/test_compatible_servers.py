@@ -23,9 +23,9 @@ from raftchaos.common.errors import UsageError
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.measurements import probe_failures as failures
 from raftchaos.node.objectives.query_check import check_query
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.catalog.prometheus import PrometheusParameters
 from raftchaos.probes.metrics.queries import DataTiming, RangeResult
-from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once
 from raftchaos.probes.spec.resolved import ResolvedProbe

@@ -10,7 +10,7 @@ import pytest
 
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.measurements.traffic_bucket import TrafficBucket
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.runtime.supervisor import LoadProcess
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedLoad

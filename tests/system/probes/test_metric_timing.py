@@ -22,10 +22,10 @@ from raftchaos.measurements.probe_failures import (
     ScrapeIntervalUnknown,
     SeriesNotScraped,
 )
+from raftchaos.probes.access.interface import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.catalog.base import WebParameters
 from raftchaos.probes.metrics.client import PrometheusClient, RequestLimits
 from raftchaos.probes.metrics.inspector import Inspection, QueryInspector
-from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.results.metric_timing import QueryTiming, SeriesCounts
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once

@@ -29,7 +29,7 @@ from raftchaos.measurements.probe_failures import (
     UnexpectedStatus,
     UnsupportedResultType,
 )
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once
 from raftchaos.probes.spec.resolved import ResolvedProbe

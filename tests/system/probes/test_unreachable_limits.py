@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.measurements.probe_failures import Comparison, LimitUnreachable, MetricOutOfRange, ProbeFailure
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.processes.cluster_driver import Shop, orchestration, outage, wait_until

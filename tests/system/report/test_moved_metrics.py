@@ -17,8 +17,8 @@ import pytest
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.node.observation import moved_search
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.catalog.prometheus import PrometheusParameters
-from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.query_process import QueryProcess
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, call_api, orchestration, outage, wait_until
 from tests.support.processes.http_traffic import Upstream

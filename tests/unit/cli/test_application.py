@@ -14,7 +14,7 @@ from raftchaos.common.errors import InvalidDocument
 from raftchaos.experiments import scenarios
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import load_documents, parse_submission
-from raftchaos.probes.spec.http_requests import ResponseExpected
+from raftchaos.probes.catalog.http_requests import ResponseExpected
 
 APPLICATION_FILE = Path("chaos/application.yaml")
 EXPERIMENT_FILE = Path("chaos/experiments/slow.yaml")

@@ -15,9 +15,9 @@ from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.cli.series.prometheus_server import TOKEN_VARIABLE, present_values
 from raftchaos.common.errors import UsageError
 from raftchaos.measurements.probe_failures import MonitoringBusy
+from raftchaos.probes.access.interface import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.catalog.base import WebParameters
 from raftchaos.probes.metrics.client import Pauses, PrometheusClient, RequestLimits
-from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.runtime.access import DirectAccess
 
 SUCCESS = {"status": "success", "data": {"resultType": "scalar", "result": [7, "7"]}}

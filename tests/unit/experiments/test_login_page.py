@@ -13,7 +13,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from raftchaos.measurements.probe_failures import ProbeFailure, UnexpectedStatus
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.runtime.runner import create_prober
 from tests.support.doc_pages import read_page
 from tests.support.documents import resolve_experiment

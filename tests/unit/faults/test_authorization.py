@@ -38,7 +38,7 @@ from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.node.kubernetes.request_authorization import authorize_requests
 from raftchaos.probes.catalog import PROBES, probe_type
 from raftchaos.probes.catalog.base import CONNECTS_TO_URL
-from raftchaos.probes.spec.http_requests import RequestPath
+from raftchaos.probes.catalog.http_requests import RequestPath
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.spec.write_audit import WriteAuditSpec

@@ -17,8 +17,8 @@ from raftchaos.measurements.probe_failures import (
     PartialMonitoringResponse,
     ProbeFailure,
 )
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.metrics.responses import RuleGroups
-from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once
 from raftchaos.probes.spec.resolved import ResolvedProbe

@@ -21,14 +21,14 @@ from raftchaos.measurements.probe_failures import (
     SequenceFailed,
     UnexpectedStatus,
 )
+from raftchaos.probes.access.interface import ProbePolicy
+from raftchaos.probes.catalog.http_requests import ResponseExpected, SequenceRequest
 from raftchaos.probes.load.runner import LoadRunner
-from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.results.response_shapes import ResponseBaseline
 from raftchaos.probes.results.write_audit import WriteAuditRequest
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.ipc import LoadAssignment, LoadResult, ProbeAssignment, ProbeResult
 from raftchaos.probes.runtime.runner import ProbeRunner
-from raftchaos.probes.spec.http_requests import ResponseExpected, SequenceRequest
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.spec.write_audit import WriteAuditSpec

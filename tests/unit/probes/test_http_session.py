@@ -29,12 +29,12 @@ from raftchaos.measurements.probe_failures import (
     UnexpectedStatus,
     is_rate_limited_login,
 )
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.catalog.http import HttpParameters
 from raftchaos.probes.http import session as http_session
-from raftchaos.probes.http.prober import HttpProber
 from raftchaos.probes.load.generator import LoadGenerator, RequestResult
 from raftchaos.probes.load.runner import LoadRunner
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.probers.http import HttpProber
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.ipc import LoadAssignment, ProbeResult
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once

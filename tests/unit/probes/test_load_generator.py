@@ -26,9 +26,9 @@ from raftchaos.measurements.probe_failures import (
     TooManyOpenRequests,
     UnexpectedStatus,
 )
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.load.generator import LoadGenerator, RequestResult
 from raftchaos.probes.load.runner import LoadRunner
-from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.ipc import LoadAssignment
 from raftchaos.probes.spec.load_parameters import LoadParameters

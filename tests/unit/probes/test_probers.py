@@ -52,10 +52,10 @@ from raftchaos.measurements.probe_failures import (
     UnsupportedProbe,
 )
 from raftchaos.probes import catalog
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.http import service_client
 from raftchaos.probes.http.service_client import ServiceClient
-from raftchaos.probes.probers import local
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.probers import file as file_prober
 from raftchaos.probes.runtime import privileged_ops
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.runner import PROBERS, ProbeRunner, create_prober, run_probe_once
@@ -369,7 +369,7 @@ async def test_a_hanging_local_operation_is_inconclusive(monkeypatch: pytest.Mon
     release = threading.Event()
     blocking = (
         (privileged_ops, "count_processes"),
-        (local, "read_public_file"),
+        (file_prober, "read_public_file"),
         (privileged_ops, "list_pods"),
         (privileged_ops, "read_secrets"),
     )
@@ -521,7 +521,7 @@ async def test_a_secret_of_the_peer_is_sent_to_its_host_only(tmp_path: Path) -> 
 
 
 def test_every_type_of_probe_is_registered() -> None:
-    declared = {file.name for file in iter_modules(catalog.__path__)} - {"base"}
+    declared = {file.name for file in iter_modules(catalog.__path__)} - {"base", "http_requests"}
     assert declared == set(catalog.PROBES), "name it in ProbeName (raftchaos/probes/catalog/__init__.py)"
     in_main_process = {"service", "traffic", "health"}
     assert declared - in_main_process == PROBERS.keys(), "name it in PROBERS (raftchaos/probes/runtime/runner.py)"

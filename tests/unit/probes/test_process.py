@@ -17,7 +17,7 @@ from aiohttp.test_utils import RawTestServer
 from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.measurements.probe_failures import FileUnreadable, HelperFailed, SecretUnavailable
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.supervisor import ProbeProcess
 from raftchaos.probes.spec.resolved import ResolvedProbe

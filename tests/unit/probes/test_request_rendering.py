@@ -10,13 +10,13 @@ import pytest
 from multidict import CIMultiDict
 from yarl import URL
 
+from raftchaos.probes.catalog.http_requests import Capture, RequestPlan, SequenceRequest
 from raftchaos.probes.http.captures import CapturedValue, capture_value
 from raftchaos.probes.http.cookies import CookieStore
 from raftchaos.probes.http.redaction import redact_location
 from raftchaos.probes.http.request_rendering import RequestRenderer
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.service_client import HttpRequest
-from raftchaos.probes.spec.http_requests import Capture, RequestPlan, SequenceRequest
 
 ORIGIN = "http://shop:8080"
 AWKWARD = 'a&b=c/d?e#f "g" %41+${value}\\é'

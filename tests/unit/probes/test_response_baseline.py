@@ -24,13 +24,13 @@ from raftchaos.measurements.probe_failures import (
     ResponseFailure,
     UnexpectedStatus,
 )
+from raftchaos.probes.access.interface import ProbeUnavailableError
+from raftchaos.probes.catalog.http_requests import BodyExpected, ResponseExpected
 from raftchaos.probes.http.response import HttpResponse, read_response
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.http.response_shape import shape_of
-from raftchaos.probes.probers.base import ProbeUnavailableError
 from raftchaos.probes.results import response_shapes
 from raftchaos.probes.results.response_shapes import BodyShape, ResponseBaseline, ResponseShape, TaskBaselines
-from raftchaos.probes.spec.http_requests import BodyExpected, ResponseExpected
 
 NO_EXPECTATION = ResponseExpected()
 JSON = "application/json"

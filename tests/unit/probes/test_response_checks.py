@@ -34,27 +34,23 @@ from raftchaos.measurements.probe_failures import (
     TextNotFound,
     UnexpectedStatus,
     UnsupportedResultType,
+    check_latency,
     excerpt,
 )
+from raftchaos.probes.access.cpu_limit import PROBE_CHECK_CPU_SECONDS, call_with_cpu_limit, check_text
+from raftchaos.probes.access.interface import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.catalog.base import TextExpected
 from raftchaos.probes.catalog.http import HttpExpected
+from raftchaos.probes.catalog.http_requests import BodyExpected
 from raftchaos.probes.catalog.kubernetes import KubernetesExpected, KubernetesParameters
 from raftchaos.probes.catalog.prometheus import PrometheusExpected
-from raftchaos.probes.http.prober import number_at
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.http.response_checks import check_latency, check_response
+from raftchaos.probes.http.response_checks import check_response
 from raftchaos.probes.metrics.responses import decode_instant
-from raftchaos.probes.probers.base import (
-    PROBE_CHECK_CPU_SECONDS,
-    ProbePolicy,
-    ProbeUnavailableError,
-    call_with_cpu_limit,
-    check_text,
-)
+from raftchaos.probes.probers.http import number_at
 from raftchaos.probes.probers.kubernetes import KubernetesProber
 from raftchaos.probes.probers.prometheus import check_values, labelled_values
 from raftchaos.probes.runtime.access import DirectAccess
-from raftchaos.probes.spec.http_requests import BodyExpected
 
 
 def http(status: int = 200, body: str = "", *, is_complete: bool = True, **headers: str) -> HttpResponse:

@@ -19,9 +19,9 @@ from raftchaos.measurements.probe_failures import (
     ProbeFailure,
     RecordsDisappearing,
 )
+from raftchaos.probes.access.interface import ProbePolicy
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.load.runner import LoadRunner
-from raftchaos.probes.probers.base import ProbePolicy
 from raftchaos.probes.results.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.ipc import LoadAssignment

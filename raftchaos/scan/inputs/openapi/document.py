@@ -19,7 +19,7 @@ from urllib.parse import unquote, urlsplit
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.syntax import TextSyntaxError
 from raftchaos.probes.catalog.base import is_loopback_host, is_url
-from raftchaos.probes.spec.http_requests import split_origin
+from raftchaos.probes.catalog.http_requests import split_origin
 from raftchaos.scan.inputs.declared_requests import SAFE_METHODS
 from raftchaos.scan.inputs.openapi.loader import load
 

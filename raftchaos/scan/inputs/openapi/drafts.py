@@ -22,8 +22,8 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Any, Final, NamedTuple
 
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER, SECRET_KEY
 from raftchaos.probes.spec.destructive_requests import appears_destructive, names_destructive_action
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, SECRET_KEY
 from raftchaos.scan.inputs.declared_requests import FORM_MEDIA_TYPE
 from raftchaos.scan.inputs.openapi import refusals, safeguards, values
 from raftchaos.scan.inputs.openapi.document import (

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 from urllib.parse import quote
 
-from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import FORM_MEDIA_TYPE
 from raftchaos.scan.inputs.openapi import values
 from raftchaos.scan.inputs.openapi.document import PATH_VARIABLE, Document, Json, Operation, as_list, as_mapping

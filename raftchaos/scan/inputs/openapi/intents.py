@@ -11,8 +11,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.probes.spec.destructive_requests import appears_destructive, names_destructive_action
-from raftchaos.probes.spec.http_requests import SequenceRequest
 from raftchaos.scan.inputs.openapi.document import Operation, as_mapping
 from raftchaos.scan.inputs.openapi.nouns import Words, is_plural, words_of
 

@@ -17,7 +17,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 from urllib.parse import parse_qsl
 
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER, SequenceRequest
 from raftchaos.scan.inputs.declared_requests import body_fields
 from raftchaos.scan.inputs.openapi import safeguards, values
 from raftchaos.scan.inputs.openapi.catalog import Catalog

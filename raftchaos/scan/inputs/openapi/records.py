@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
-from raftchaos.probes.spec.http_requests import Capture
+from raftchaos.probes.catalog.http_requests import Capture
 from raftchaos.scan.inputs.openapi.document import (
     Document,
     Json,

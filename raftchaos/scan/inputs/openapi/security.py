@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import urljoin
 
 from raftchaos.probes.catalog.base import is_url
-from raftchaos.probes.spec.http_requests import SequenceRequest, split_origin
+from raftchaos.probes.catalog.http_requests import SequenceRequest, split_origin
 from raftchaos.scan.inputs.openapi.document import (
     Document,
     Json,

@@ -21,8 +21,8 @@ from typing import Any, Final
 from rstr.xeger import Xeger
 
 from raftchaos.common.schema import safe_regex
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER, UNIQUE_NAME, UUID_NAME
 from raftchaos.probes.http.sequence import generated_values
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, UNIQUE_NAME, UUID_NAME
 from raftchaos.scan.inputs.openapi.document import Json, as_list
 from raftchaos.scan.inputs.openapi.nouns import words_of
 from raftchaos.scan.inputs.openapi.refusals import demanded_pattern, suggested_texts

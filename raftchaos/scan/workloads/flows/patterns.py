@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.proxy.protocols.http_calls import http_call_name
 from raftchaos.scan.inputs.declared_requests import public_query
 from raftchaos.scan.inputs.remote_calls import remote_call

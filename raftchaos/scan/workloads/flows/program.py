@@ -28,8 +28,8 @@ from raftchaos.capture.traffic_relay import TrafficRelay
 from raftchaos.capture.untouched import UntouchedReason
 from raftchaos.common.network.address import unix_socket_name
 from raftchaos.measurements.probe_failures import ResponseTimeout
+from raftchaos.probes.catalog.http_requests import ResponseExpected, SequenceRequest
 from raftchaos.probes.http.response_checks import ResponseChecker
-from raftchaos.probes.spec.http_requests import ResponseExpected, SequenceRequest
 from raftchaos.scan.inputs.declared_requests import body_fields, is_writing, named_texts
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.procedures.learn import Period

@@ -6,9 +6,9 @@ import copy
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER, SequenceRequest
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.session import Iteration
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, SequenceRequest
 from raftchaos.scan.inputs.declared_requests import (
     DeclaredRequest,
     StepRole,

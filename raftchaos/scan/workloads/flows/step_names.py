@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 from urllib.parse import parse_qsl
 
-from raftchaos.probes.spec.http_requests import SequenceRequest, parse_json_body
+from raftchaos.probes.catalog.http_requests import SequenceRequest, parse_json_body
 from raftchaos.scan.inputs.declared_requests import MAX_NAME_LENGTH, unique_name
 from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepKey, display_name
 

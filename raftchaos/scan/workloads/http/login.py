@@ -12,12 +12,12 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import urlencode, urljoin
 
+from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.catalog.http_requests import RequestPlan, split_origin
 from raftchaos.probes.http.cookies import CookieStore
 from raftchaos.probes.http.request_rendering import RequestRenderer
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.service_client import PROBE_HEADERS, HttpRequest, ServiceClient, ServiceUnreachableError
-from raftchaos.probes.probers.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.spec.http_requests import RequestPlan, split_origin
 from raftchaos.scan.inputs.openapi.security import IssuedToken, Placement, TokenRequest, find_token
 
 REFUSALS: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)

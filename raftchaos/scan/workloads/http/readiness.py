@@ -18,7 +18,7 @@ import aiohttp
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.http_client import describe_request_error, http_session
-from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.proxies.rate_limit import RateLimit

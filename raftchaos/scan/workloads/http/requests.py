@@ -39,17 +39,17 @@ from raftchaos.measurements.probe_failures import (
     TlsHandshakeFailed,
     UnexpectedStatus,
 )
+from raftchaos.probes.access.interface import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER, RequestPlan, SequenceRequest
 from raftchaos.probes.http.captures import CapturedValue
 from raftchaos.probes.http.response import HttpResponse, retry_after_seconds
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.http.sequence import ExpectationCheck, generated_values
 from raftchaos.probes.http.service_client import HttpRequest, ServiceClient, ServiceUnreachableError
 from raftchaos.probes.http.session import HttpSession, Iteration
-from raftchaos.probes.probers.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.secret_files import read_secrets_for_url
 from raftchaos.probes.spec.application import ApplicationSpec
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, RequestPlan, SequenceRequest
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest, has_delivery_id
 from raftchaos.scan.inputs.openapi.refusals import refusal_text
 from raftchaos.scan.model.outcomes import ClientFailure, Outcome, OutcomeKind

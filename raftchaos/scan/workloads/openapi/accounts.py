@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from raftchaos.probes.spec.http_requests import Capture, split_origin
+from raftchaos.probes.catalog.http_requests import Capture, split_origin
 from raftchaos.scan.inputs.openapi import intents, security
 from raftchaos.scan.inputs.openapi.document import Document, Operation, route_of
 from raftchaos.scan.inputs.openapi.drafts import Purpose

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import with_default_headers
 from raftchaos.scan.inputs.openapi import intents, key_fields
 from raftchaos.scan.inputs.openapi.catalog import Catalog, noun_of, record_noun

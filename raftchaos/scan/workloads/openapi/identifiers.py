@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from http import HTTPStatus
 from typing import Final
 
+from raftchaos.probes.catalog.http_requests import Capture
 from raftchaos.probes.http.captures import capture_value
 from raftchaos.probes.http.cookies import CookieStore
-from raftchaos.probes.spec.http_requests import Capture
 from raftchaos.scan.inputs.openapi import records
 from raftchaos.scan.inputs.openapi.catalog import record_noun
 from raftchaos.scan.inputs.openapi.document import Json

@@ -13,9 +13,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from raftchaos.probes.catalog.http_requests import UNIQUE_NAME
 from raftchaos.probes.http.captures import CapturedValue
 from raftchaos.probes.http.session import Iteration
-from raftchaos.probes.spec.http_requests import UNIQUE_NAME
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.inputs.openapi import intents

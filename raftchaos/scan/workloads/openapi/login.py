@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 from multidict import CIMultiDict
 
 from raftchaos.probes.catalog.base import is_loopback_host
+from raftchaos.probes.catalog.http_requests import split_origin
 from raftchaos.probes.http.service_client import PROBE_HEADERS, HttpRequest
-from raftchaos.probes.spec.http_requests import split_origin
 from raftchaos.scan.inputs.openapi import intents, security
 from raftchaos.scan.inputs.openapi.document import Document, Operation
 from raftchaos.scan.inputs.openapi.security import Credentials, LoginMethod, SchemeKind, TokenRequest

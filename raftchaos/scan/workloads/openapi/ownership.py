@@ -16,10 +16,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
+from raftchaos.probes.catalog.http_requests import UNIQUE_NAME, UUID_NAME, Capture
 from raftchaos.probes.http.captures import CapturedValue, capture_value
 from raftchaos.probes.http.cookies import CookieStore
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.spec.http_requests import UNIQUE_NAME, UUID_NAME, Capture
 from raftchaos.scan.inputs.openapi import intents, records
 from raftchaos.scan.inputs.openapi.catalog import is_same_noun, record_noun
 from raftchaos.scan.inputs.openapi.document import Json, Operation, as_mapping

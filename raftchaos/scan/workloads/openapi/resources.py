@@ -22,7 +22,7 @@ from collections.abc import AsyncGenerator, Iterator, Mapping
 from http import HTTPStatus
 from typing import Final
 
-from raftchaos.probes.spec.http_requests import Capture
+from raftchaos.probes.catalog.http_requests import Capture
 from raftchaos.scan.inputs.openapi import intents, records
 from raftchaos.scan.inputs.openapi.catalog import Catalog, is_same_collection, is_same_noun, noun_of
 from raftchaos.scan.inputs.openapi.document import Operation, OperationOptions, PathVariable

@@ -13,9 +13,9 @@ from typing import Any, Final
 from msgspec.structs import replace
 from multidict import CIMultiDict
 
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER
 from raftchaos.probes.http.captures import CapturedValue
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.spec.http_requests import PLACEHOLDER
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.inputs.openapi.document import Document, Operation
 from raftchaos.scan.inputs.openapi.records import links_of

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.common.errors import UsageError
-from raftchaos.probes.spec.http_requests import SequenceRequest, split_origin
+from raftchaos.probes.catalog.http_requests import SequenceRequest, split_origin
 from raftchaos.scan.databases.scanned_databases import ScannedDatabases
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.inputs.openapi import security

@@ -13,11 +13,11 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
+from raftchaos.probes.catalog.http_requests import PLACEHOLDER, Capture, ResponseExpected, SequenceRequest
 from raftchaos.probes.http.captures import CapturedValue, capture_value
 from raftchaos.probes.http.cookies import CookieStore
 from raftchaos.probes.http.response import HttpResponse
 from raftchaos.probes.http.sequence import generated_values
-from raftchaos.probes.spec.http_requests import PLACEHOLDER, Capture, ResponseExpected, SequenceRequest
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest, StepRole
 from raftchaos.scan.inputs.openapi import intents
 from raftchaos.scan.inputs.openapi.document import Operation

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.proxy.results.calls import Call, CallOutcome, CallProtocol, Change, WriteOperation
 from raftchaos.scan.checks import late_commit, race_condition, redelivery, unsafe_retry
 from raftchaos.scan.checks.framework import races

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftchaos.common.errors import UsageError
-from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import FORM_MEDIA_TYPE
 from raftchaos.scan.inputs.openapi.document import Document, UnusableDefinitionError, parse_document
 from raftchaos.scan.inputs.openapi.drafts import Choices, Purpose, Reference, build_draft, map_leaves

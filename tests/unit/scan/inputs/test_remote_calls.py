@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest, is_writing, with_unique_names
 from raftchaos.scan.model.request_patterns import matches_request
 from raftchaos.scan.workloads.flows.patterns import RequestPattern

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.common.errors import UsageError
-from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import FORM_MEDIA_TYPE, parse_url_options, with_unique_names
 
 ORIGIN = "http://localhost:8000"

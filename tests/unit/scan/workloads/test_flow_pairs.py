@@ -13,7 +13,7 @@ import psutil
 import pytest
 from aiohttp import web
 
-from raftchaos.probes.spec.http_requests import Capture, SequenceRequest
+from raftchaos.probes.catalog.http_requests import Capture, SequenceRequest
 from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.inputs.plan import ScanPlan
 from raftchaos.scan.model.settings import ScanSettings

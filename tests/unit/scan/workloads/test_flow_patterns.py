@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import looks_like_webhook
 from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepCounter, common_patterns, display_name
 

@@ -10,7 +10,7 @@ import pytest
 from aiohttp import web
 
 from raftchaos.common.errors import UsageError
-from raftchaos.probes.spec.http_requests import RequestPlan, SequenceRequest
+from raftchaos.probes.catalog.http_requests import RequestPlan, SequenceRequest
 from raftchaos.scan.inputs.openapi.document import OperationOptions
 from raftchaos.scan.inputs.openapi.security import Credentials
 from raftchaos.scan.inputs.plan import ScanPlan

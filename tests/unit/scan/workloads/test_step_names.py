@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.probes.spec.http_requests import SequenceRequest
+from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.scan.history.serializability.baselines import route_of
 from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepCounter, common_patterns
 from raftchaos.scan.workloads.flows.step_names import name_steps

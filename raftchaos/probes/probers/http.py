@@ -11,15 +11,18 @@ from raftchaos.measurements.probe_failures import (
     ProbeFailure,
     ResponseTimeout,
     ServiceFailure,
+    check_latency,
     is_slowness,
 )
+from raftchaos.probes.access.cpu_limit import call_with_cpu_limit
+from raftchaos.probes.access.interface import ProbeAccess
 from raftchaos.probes.catalog.http import HttpExpected, HttpParameters
 from raftchaos.probes.http.response import HttpResponse
-from raftchaos.probes.http.response_checks import ResponseChecker, check_latency
+from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.http.sequence import ExpectationCheck
 from raftchaos.probes.http.service_client import fetch_secrets
 from raftchaos.probes.http.session import HttpSession, Iteration
-from raftchaos.probes.probers.base import ProbeAccess, Prober, call_with_cpu_limit
+from raftchaos.probes.probers.base import Prober
 
 
 class HttpProber(Prober):

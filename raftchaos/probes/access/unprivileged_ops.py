@@ -23,7 +23,7 @@ from raftchaos.common.network.address import is_link_local
 from raftchaos.common.network.own_addresses import on_all_addresses, reaches_listener, true_destination
 from raftchaos.common.system import portability
 from raftchaos.common.system.files import read_regular_file
-from raftchaos.probes.probers.base import ProbePolicy
+from raftchaos.probes.access.interface import ProbePolicy
 
 _PROC_SUPER_MAGIC: Final = 0x9FA0  # From linux/magic.h.
 
