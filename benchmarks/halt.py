@@ -31,8 +31,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 from benchmarks.report import machine, show, table
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.faults.network import nftables
-from raftchaos.faults.network.ruleset import TABLE_PREFIX
+from raftchaos.faults.netstack import nftables
+from raftchaos.faults.rules.ruleset import TABLE_PREFIX
 from raftchaos.proxy.control.protocol import call_all
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 

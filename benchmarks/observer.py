@@ -28,9 +28,9 @@ from benchmarks.report import machine, show, table
 from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.faults.observation.instances import InstanceFinder, Observation
 from raftchaos.faults.observation.observer import ObservationResult, ServiceObserver
-from raftchaos.faults.selection.model import Selection
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import ResolvedStep
+from raftchaos.faults.traffic import Selection
 from raftchaos.probes.results.service_activity import ServiceActivity
 
 _SHOP: Final = ("127.0.0.1", 8080)

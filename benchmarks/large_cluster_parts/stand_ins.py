@@ -31,12 +31,12 @@ from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.catalog.packet_reject import FAULT, PacketRejectParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from raftchaos.faults.results.inventory import LocalNamespace, LocalService, NodeInventory, ServiceKind, ServiceListener
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.selection.follower import Follower
-from raftchaos.faults.selection.model import Selection, Traffic
 from raftchaos.faults.selection.resolver import ServiceResolver
+from raftchaos.faults.traffic import Selection, Traffic
 from raftchaos.node.agent.agent import Agent
 from raftchaos.node.agent.capability_check import CapabilityChecker
 from raftchaos.node.agent.halts import LocalHalts

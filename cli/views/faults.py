@@ -10,7 +10,7 @@ from __future__ import annotations
 from raftchaos.cli.views.output import escape, format_value, show, table
 from raftchaos.common.records.record import to_plain
 from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.spec.catalog_text import fault_type_to_dict, sort_by_symptom
 from raftchaos.faults.spec.registry import FAULTS
 

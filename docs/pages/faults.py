@@ -12,7 +12,7 @@ from raftchaos.common.schema.fault_type import TIMING_PARAMETERS, Every, FaultTy
 from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES
 from raftchaos.faults.parameters.network_parameters import NamespaceParameters, NetworkParameters
 from raftchaos.faults.parameters.process_selector import ProcessSelection
-from raftchaos.faults.runtime.capabilities import REQUIREMENTS
+from raftchaos.faults.requirements.capabilities import REQUIREMENTS
 from raftchaos.faults.spec.catalog_text import escape_table_cell, render_field_table, sort_by_symptom
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.proxy.spec.fault_parameters import ConnectionFaultParameters, ProxyParameters

@@ -21,19 +21,24 @@ from typing import Any, Protocol
 
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.errors import InvalidDocument, UsageError
-from raftchaos.common.schema.fault_type import FaultType, Parameters
+from raftchaos.common.schema.fault_type import TIMING_PARAMETERS, FaultType, Parameters
 from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.common.system.files import directory_id
 from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.kubernetes.port_state import PodPort
+from raftchaos.faults.redirect.port_state import PodPort
 from raftchaos.faults.redirect.shared import SharedRedirect
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.faults.spec.verdict_traffic import VerdictTraffic
 from raftchaos.proxy.control.interface import ProxyControl
+
+
+def undo_parameters(parameters: Parameters) -> dict[str, Any]:
+    """Encode parameters as plain data for an undo step, leaving out those that control the fault's timing."""
+    return {name: value for name, value in parameters.to_document().items() if name not in TIMING_PARAMETERS}
 
 
 @dataclass(frozen=True, slots=True)

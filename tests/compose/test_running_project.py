@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from tests.support.docker.images import PYTHON_IMAGE, REDIS_IMAGE
 from tests.support.docker.projects import ComposeProject
 from tests.support.paths import REPOSITORY_ROOT

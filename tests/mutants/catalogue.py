@@ -494,7 +494,7 @@ MUTANTS = (
     ),
     Mutant(
         "deleted rules do not block the renewal of others",
-        "faults.network.nftables:renew",
+        "faults.netstack.nftables:renew",
         "items",
         "system/faults/network/test_many_faults.py",
         "break",
@@ -513,7 +513,7 @@ MUTANTS = (
     ),
     Mutant(
         "a table with new rules is not deleted",
-        "faults.network.nftables:delete",
+        "faults.netstack.nftables:delete",
         "transact",
         "system/faults/network/test_many_faults.py",
         "errors = netlink.transact(groups) if groups else {}",
@@ -596,7 +596,7 @@ MUTANTS = (
     ),
     Mutant(
         "the limits of parent cgroups apply",
-        "faults.stress.cgroups:_ancestry_in_mount",
+        "faults.machine.cgroups:_ancestry_in_mount",
         "parents",
         BOUNDS,
         "return (folder,)",
@@ -1127,7 +1127,7 @@ MUTANTS = (
     ),
     Mutant(
         "stressor tokens are unique to a peer",
-        "faults.stress.process_tree:make_token",
+        "faults.machine.process_tree:make_token",
         "owner",
         "unit/faults/test_stressor_helpers.py",
         'return hashlib.sha256(f"{key}@{target}".encode()).hexdigest()[:24]',

@@ -15,7 +15,7 @@ from typing import Final
 import pytest
 
 from raftchaos._version import VERSION
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from tests.release import inject_in_image

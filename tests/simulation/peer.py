@@ -23,9 +23,9 @@ from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import Conflict, RaftchaosError, Refused
 from raftchaos.experiments.resolved import ResolvedOrchestration
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.leader.loop import Leader
 from raftchaos.leader.members.autopilot import Autopilot
 from raftchaos.leader.members.member_polls import MemberPolls

@@ -27,7 +27,7 @@ UNDO_POLL = 0.02
 
 
 class WatchedMain:
-    """The subset of `faults.reaper.pid_watch.WatchedProcess` with which the reaper watches the main process."""
+    """The subset of `faults.machine.pid_watch.WatchedProcess` with which the reaper watches the main process."""
 
     pid = 0
     start = 0

@@ -29,5 +29,5 @@ def long_fault_timeouts() -> Iterator[None]:
     """Let undo steps and lookups wait for a slow process or thread. A test of one of these timeouts sets it again."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(plan, "STEP_TIMEOUT_SECONDS", BLOCKING_TIMEOUT_SECONDS)
-        patch.setattr("raftchaos.faults.network.host_resolver.HOST_LOOKUP_TIMEOUT", BLOCKING_TIMEOUT_SECONDS)
+        patch.setattr("raftchaos.faults.selection.host_resolver.HOST_LOOKUP_TIMEOUT", BLOCKING_TIMEOUT_SECONDS)
         yield

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from tests.support.processes.cluster_driver import wait_until
 
 CART_PROGRAM: Final = (Path(__file__).parent / "services" / "container_cart.py").read_text()

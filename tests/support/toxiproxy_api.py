@@ -14,9 +14,9 @@ from raftchaos.api.toxiproxy.unmanaged import UnmanagedFaults
 from raftchaos.common.errors import Halted
 from raftchaos.common.network.http_client import http_session
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.node.proxies.proxy_manager import ProxyManager
 from raftchaos.proxy.spec.proxy_spec import MAIN_LEASE, FaultSpec
 from tests.support.fakes.fake_data_plane import FakeDataPlane

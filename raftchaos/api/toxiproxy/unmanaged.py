@@ -32,8 +32,8 @@ from raftchaos.api.toxiproxy.interface import RequestedFault
 from raftchaos.common import limits
 from raftchaos.common.errors import FaultRefused, RaftchaosError, Refused
 from raftchaos.common.system.clock import Clock
+from raftchaos.faults.machine.pid_watch import process_start_time
 from raftchaos.faults.proxy_adapter.managed import data_plane_key
-from raftchaos.faults.reaper.pid_watch import process_start_time
 from raftchaos.faults.results.observed_faults import TOXIPROXY_RUN_PREFIX
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.injection import Injection, fault_seed

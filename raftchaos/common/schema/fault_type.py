@@ -174,7 +174,7 @@ class FaultType(Struct, frozen=True, kw_only=True):
     symptom: Symptom = "other"
     """The symptom that users notice. Lists of faults are grouped by it."""
     needs: tuple[str, ...] = ()
-    """The capabilities that a node must have. `raftchaos.faults.runtime.capabilities` defines their names."""
+    """The capabilities that a node must have. `raftchaos.faults.requirements.capabilities` defines their names."""
     protocol: Literal["tcp", "http"] | None = None
     """The protocol that the proxied traffic must use, or None if the fault is not injected by a proxy."""
     revert_seconds: float

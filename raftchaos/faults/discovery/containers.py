@@ -14,7 +14,7 @@ from raftchaos.common.network.kubernetes import Json, Kubernetes, in_cluster_url
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery import workloads
 from raftchaos.faults.discovery.naming import NO_CONTAINERS, ContainerCatalog, ServiceName
-from raftchaos.faults.process.containers import engine_sockets, running_containers
+from raftchaos.faults.machine.containers import engine_sockets, running_containers
 from raftchaos.faults.results.inventory import AddressTranslation, DiscoveryGap, DiscoveryGapKind, ServiceKind
 
 _KUBERNETES_CACHE_SECONDS: Final = 2.0

@@ -28,7 +28,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.common.network.socket_table import unpack_address
 from raftchaos.common.network.tcp_address import TcpAddress
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 
 MAX_CONNECTIONS_PER_SERVER: Final = 128
 """The number of connections from one namespace after which a server's responses are dropped."""

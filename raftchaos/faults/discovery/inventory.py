@@ -33,7 +33,7 @@ from raftchaos.faults.discovery.naming import (
     parse_cgroups,
     program_name,
 )
-from raftchaos.faults.process.procfs import read_command_line
+from raftchaos.faults.machine.procfs import read_command_line
 from raftchaos.faults.results.inventory import (
     OWN_SERVICE,
     DiscoveryGap,

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Final, Self
 
 from raftchaos.faults.discovery.http_observer import attach_source_port_filter
-from raftchaos.faults.network import dns_messages, netns
+from raftchaos.faults.netstack import dns_messages, netns
 from raftchaos.faults.parameters.network_parameters import is_dns_name
 
 _MAX_NAMESPACES: Final = 128

@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from raftchaos.faults.process.containers import container_ids
-from raftchaos.faults.process.pods import parse_pod_uid
+from raftchaos.faults.machine.containers import container_ids
+from raftchaos.faults.machine.pods import parse_pod_uid
 from raftchaos.faults.results.inventory import OWN_SERVICE, AddressTranslation, DiscoveryGap, ServiceKind
 
 _LAUNCHER_UNITS: Final = frozenset(

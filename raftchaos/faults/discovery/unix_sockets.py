@@ -14,7 +14,7 @@ from typing import Final
 
 from raftchaos.common.network.netlink_codec import parse_attributes
 from raftchaos.common.network.socket_table import find_owners
-from raftchaos.faults.network import netns, sock_diag
+from raftchaos.faults.netstack import netns, sock_diag
 
 MAX_PATHS: Final = 4
 """The most paths that are reported for one service."""

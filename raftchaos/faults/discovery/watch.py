@@ -32,7 +32,7 @@ from raftchaos.faults.discovery.tracepoint import (
 )
 from raftchaos.faults.discovery.truncation import truncate_inventory
 from raftchaos.faults.discovery.unix_sockets import paths_held_by, read_socket_paths
-from raftchaos.faults.network.netns import NetNamespace
+from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.results.inventory import (
     OWN_SERVICE,
     DiscoveryGap,

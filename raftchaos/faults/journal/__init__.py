@@ -14,7 +14,7 @@ Storage:
 
 Reverting:
 
-- `plan` executes undo plans.
+- `plan` executes undo plans, and `plugin_steps` finds the handlers of plug-ins for it.
 - `reverter` reverts records first and marks them done later, so that no revert waits for a disk.
 - `offline_revert` implements `raftchaos fault revert`, which works without a running peer.
 

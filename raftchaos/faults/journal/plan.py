@@ -31,7 +31,7 @@ from raftchaos.common.errors import RevertFailed
 from raftchaos.common.records.wire import send_request
 from raftchaos.common.system.portability import peer_credentials, short_socket_path
 from raftchaos.faults.journal.records import Effects, UndoRecord, UndoStep
-from raftchaos.faults.runtime import counters
+from raftchaos.faults.results import counters
 from raftchaos.proxy.control.socket_paths import draining_socket_paths
 from raftchaos.proxy.measurement.effects import merge_effects_by_key
 
@@ -186,7 +186,8 @@ class UndoPass:
 
     def _handler_for(self, name: str) -> Callable[[UndoStep], dict[str, int]]:
         if name.startswith(PLUGIN_STEP_PREFIX):
-            from raftchaos.faults.plugins.packages import find_undo_handler
+            # Reading entry points takes many modules, which the reaper otherwise does without.
+            from raftchaos.faults.journal.plugin_steps import find_undo_handler
 
             return find_undo_handler(name.removeprefix(PLUGIN_STEP_PREFIX))
         if name in _BATCH_HANDLERS:

@@ -20,7 +20,7 @@ from raftchaos.common.errors import RaftchaosError
 from raftchaos.faults.journal.plan import UndoPass, may_hang
 from raftchaos.faults.journal.records import Effects, UndoRecord
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.faults.runtime import counters
+from raftchaos.faults.results import counters
 
 SLOW_STEP_TIMEOUT_SECONDS: Final = 1.6
 """How long a pass waits for undo steps that may hang. This is enough time for a plug-in to revert its fault."""

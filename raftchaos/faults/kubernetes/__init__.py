@@ -11,11 +11,11 @@ execute it if this node is lost. These ConfigMaps form the *remote journal*.
 Proxy faults reach a pod through a *redirect*: an nftables rule that sends connections to a proxy in the pod's network
 namespace.
 
-- `inbound_redirect` manages those proxies and rules, and `port_state` holds the state shared by faults on a port.
+- `inbound_redirect` manages those proxies and rules.
 - `raftchaos.faults.redirect` handles the connections that a pod opens.
 
 Two modules apply to faults of every type:
 
 - `authorization` checks that nodes and pods allow faults by an annotation, and that the user has access to them.
-- `pod_watcher` measures the readiness and restarts of pods while they have faults.
+- `blast_radius` determines which pods a fault on a target would affect.
 """

@@ -10,7 +10,7 @@ node itself.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import Final
@@ -36,12 +36,18 @@ from raftchaos.common.network.kubernetes import (
 from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.common.schema.names import FORBIDDEN_NAMESPACE, SYSTEM_NAMESPACES
 from raftchaos.faults.base import NodeContext
+from raftchaos.faults.kubernetes.blast_radius import TargetBlastRadius, find_blast_radius
 from raftchaos.faults.kubernetes.patch_fault import fetch_pod
-from raftchaos.faults.runtime.blast_radius import TargetBlastRadius, find_blast_radius
-from raftchaos.faults.runtime.targets import Authorizer
 from raftchaos.faults.spec.resolved import ResolvedStep
 
 _NARROW_TARGET_HINT: Final = "narrow the selection"
+
+
+Authorizer = Callable[[str, Parameters, NodeContext, ResolvedStep], None]
+"""Checks that a fault of a step may affect a target.
+
+It raises `Refused` if permission is denied, and `ApiServerFailed` if the permission cannot be checked right now.
+"""
 
 
 def build_authorizer(kubernetes_node: str) -> Authorizer | None:

@@ -24,18 +24,21 @@ from raftchaos.common.network.address import format_address
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Host, TargetGone
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.kubernetes.port_state import PodPort
-from raftchaos.faults.kubernetes.unredirected import UnredirectedConnections
-from raftchaos.faults.network import netns as network_netns
-from raftchaos.faults.network import nftables, ruleset, target_resolver, undo
-from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
-from raftchaos.faults.network.nftables import install_rules
+from raftchaos.faults.netstack import netns as network_netns
+from raftchaos.faults.netstack import nftables
+from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.netstack.nftables import install_rules
+from raftchaos.faults.network import undo
 from raftchaos.faults.redirect.draining import drain_connections
-from raftchaos.faults.redirect.rules import render_inbound
-from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.redirect.port_state import PodPort
+from raftchaos.faults.redirect.unredirected import UnredirectedConnections
+from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.rules import ruleset
+from raftchaos.faults.rules.redirect_rules import render_inbound
+from raftchaos.faults.selection import target_resolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import TrafficAccess
+from raftchaos.faults.target_cache import TargetCache
 from raftchaos.proxy.results.effects import PROXY_TARGET_PREFIX
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec, to_proxy_name

@@ -23,9 +23,9 @@ from raftchaos.common.system.threads import DedicatedThread, run_blocking
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes import remote_journal
-from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.machine import process_tree
 from raftchaos.faults.spec.resolved import Pod
-from raftchaos.faults.stress import process_tree
+from raftchaos.faults.target_cache import TargetCache
 
 ValuesByPointer = Mapping[str, Any]
 """The values of a resource's fields by JSON pointer. None stands for an absent field."""

@@ -29,9 +29,9 @@ from raftchaos.faults.base import CatalogFault, Host, NodeContext
 from raftchaos.faults.catalog.pod_kill import FAULT, PodKillParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
-from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import TrafficAccess
+from raftchaos.faults.target_cache import TargetCache
 
 
 class _ResolvedPod(NamedTuple):

@@ -12,13 +12,12 @@ The faults are `partition`, `packet_loss`, `packet_reject`, `dead_connections`, 
 `network_bandwidth`. They build on these modules:
 
 - `nft_fault` and `tc_fault` contain the base classes.
-- `target_resolver` turns parameters into namespaces and interfaces, and `host_resolver` resolves host names.
 - `self_isolation_check` refuses faults that would cut the peer off from its cluster.
 - `exemption_policy` decides which traffic a fault spares.
-- `ruleset`, `exemptions`, `payload_match`, `connection_sets` and `rule_names` generate the text of the rules.
-- `open_connections` finds and resets the selected connections, and `stray_syn` makes idle ones send a packet.
-- `nftables`, `netlink`, `tc`, `sock_diag`, `conntrack` and `netns` talk to the kernel.
-- `tun`, `delay_worker` and `delay_process` delay packets where the kernel lacks netem.
-- `address_rules`, `service_dns`, `dns_messages` and `temporary_routes` serve `address_change`, which moves a name.
+- `open_connections` finds and resets the selected connections.
+- `delay_worker` and `delay_process` delay packets where the kernel lacks netem.
+- `service_dns` and `temporary_routes` serve `address_change`, which moves a name.
 - `live_rules` reads the active rules back, and `undo` reverts the faults.
+
+`raftchaos.faults.rules` generates the rules, and `raftchaos.faults.netstack` talks to the kernel.
 """

@@ -24,18 +24,19 @@ from raftchaos.common.text import join_names
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.catalog.address_change import FAULT, AddressChangeParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.network import address_rules, netns, nftables, service_dns, temporary_routes, undo
-from raftchaos.faults.network.address_rules import RETURNED_COUNTER, STALE_COUNTER, Moves
+from raftchaos.faults.machine import pods
+from raftchaos.faults.machine.procfs import oldest_pid
+from raftchaos.faults.netstack import netns, nftables
+from raftchaos.faults.netstack.sock_diag import Endpoint
+from raftchaos.faults.network import service_dns, temporary_routes, undo
 from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault
-from raftchaos.faults.network.ruleset import PacketAction, PacketMatch, RuleSpec, drop_action
 from raftchaos.faults.network.service_dns import Answer
-from raftchaos.faults.network.sock_diag import Endpoint
-from raftchaos.faults.process import pods
-from raftchaos.faults.process.procfs import oldest_pid
-from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.faults.selection import rules as selection_rules
-from raftchaos.faults.selection.model import Selection, Traffic
+from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.rules import address_rules, selection_rules
+from raftchaos.faults.rules.address_rules import RETURNED_COUNTER, STALE_COUNTER, Moves
+from raftchaos.faults.rules.ruleset import PacketAction, PacketMatch, RuleSpec, drop_action
+from raftchaos.faults.target_cache import TargetCache
+from raftchaos.faults.traffic import Selection, Traffic
 
 _MAX_ADDRESSES: Final = 8
 """Each address takes about two hundred rules."""

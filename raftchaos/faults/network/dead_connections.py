@@ -11,10 +11,11 @@ from functools import partial
 from raftchaos.faults.base import Host
 from raftchaos.faults.catalog.dead_connections import FAULT, DeadConnectionsParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.network import open_connections, stray_syn
+from raftchaos.faults.netstack import stray_syn
+from raftchaos.faults.network import open_connections
 from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault, build_packet_match
-from raftchaos.faults.network.ruleset import PacketAction, PacketMatch, RuleSpec, dead_connection_action
-from raftchaos.faults.runtime import counters
+from raftchaos.faults.results import counters
+from raftchaos.faults.rules.ruleset import PacketAction, PacketMatch, RuleSpec, dead_connection_action
 
 
 class DeadConnectionsFault(NftFault[DeadConnectionsParameters]):

@@ -15,11 +15,12 @@ from typing import Final
 from raftchaos.common.errors import InjectionFailed, NotFound
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.threads import run_blocking
-from raftchaos.faults.network import delay_worker, netns, tun
+from raftchaos.faults.machine.process_tree import TOKEN_VARIABLE
+from raftchaos.faults.netstack import netns, tun
+from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.network import delay_worker
 from raftchaos.faults.network.delay_worker import Impairments
-from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
-from raftchaos.faults.network.ruleset import TABLE_PREFIX
-from raftchaos.faults.stress.process_tree import TOKEN_VARIABLE
+from raftchaos.faults.rules.ruleset import TABLE_PREFIX
 
 _MAX_SILENCE_SECONDS: Final = 1.5
 """A worker without a heartbeat for this long counts as frozen. With two checks a second, it ends within one lease."""

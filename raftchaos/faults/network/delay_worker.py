@@ -4,7 +4,7 @@ It reads packets from TUN devices, holds each in a queue until it is due, and se
 sockets (see `tun`), so they disappear with it. When its standard input closes, it sends what it holds and exits. It
 writes its counters to standard output as JSON lines, which also serve as a heartbeat.
 
-The module uses only the standard library, so that the process starts quickly.
+The module uses no third-party library, so that the process starts quickly.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from raftchaos.faults.netstack.devices import DEVICE_QUEUE_PACKETS, LOOPBACK
+
 _MAX_QUEUE_PACKETS: Final = 100_000
 _MAX_QUEUE_BYTES: Final = 64 * 1024 * 1024
 _HEARTBEAT_SECONDS: Final = 0.1
 _MAX_READ_BYTES: Final = 65_600  # The largest IP packet, with the headers before it.
 _PACKETS_PER_TURN: Final = 64
 """The most packets that are read before those that are due are sent."""
-DEVICE_QUEUE_PACKETS: Final = 10_000
-"""The packets that a TUN device keeps while this process waits for a processor."""
 _PACKET_INFO: Final = struct.Struct("!2xH")  # struct tun_pi: flags and EtherType
 _ETHERNET_HEADER_BYTES: Final = 14
 _ETHERTYPE_IPV4: Final = 0x0800
@@ -39,7 +39,6 @@ _IPV4_DESTINATION: Final = slice(16, 20)
 _IPV6_DESTINATION: Final = slice(24, 40)
 _IPV4_HEADER_BYTES: Final = 20
 _IPV6_HEADER_BYTES: Final = 40
-LOOPBACK: Final = "lo"
 
 
 class Impairments(NamedTuple):

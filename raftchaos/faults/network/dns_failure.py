@@ -11,9 +11,10 @@ from typing import Final
 
 from raftchaos.faults.base import Host
 from raftchaos.faults.catalog.dns_failure import FAULT, DnsFailureParameters
-from raftchaos.faults.network import payload_match, self_isolation_check
+from raftchaos.faults.network import self_isolation_check
 from raftchaos.faults.network.nft_fault import NftFault
-from raftchaos.faults.network.ruleset import PacketAction, PacketMatch, drop_action, reject_action
+from raftchaos.faults.rules import payload_match
+from raftchaos.faults.rules.ruleset import PacketAction, PacketMatch, drop_action, reject_action
 
 DNS_PORTS: Final = ((53, 53), (853, 853))
 """The port ranges, as (first, last), of DNS (RFC 1035) and DNS over TLS (RFC 7858)."""

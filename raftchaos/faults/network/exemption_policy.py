@@ -14,15 +14,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from raftchaos.faults.network import host_resolver
-from raftchaos.faults.network.exemptions import Endpoint, Exemptions, Scrapes
-from raftchaos.faults.network.ruleset import PacketMatch
 from raftchaos.faults.parameters.network_parameters import (
     NamespaceParameters,
     NetworkParameters,
     is_dns_name,
     port_range,
 )
+from raftchaos.faults.rules.exemptions import Endpoint, Exemptions, Scrapes
+from raftchaos.faults.rules.ruleset import PacketMatch
+from raftchaos.faults.selection import host_resolver
 from raftchaos.faults.spec.verdict_traffic import VerdictTraffic
 
 _SSH_PORT: Final = 22

@@ -13,8 +13,9 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.common.errors import HostEnvironmentError
-from raftchaos.faults.network import netns, nftables, ruleset
-from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.netstack import netns, nftables
+from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.rules import ruleset
 
 _MAX_NAMESPACES: Final = 32
 """The maximum number of network namespaces to scan. It is limited because each scan takes a few milliseconds.

@@ -10,11 +10,11 @@ from typing import Final
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import Host
 from raftchaos.faults.catalog.network_bandwidth import FAULT, NetworkBandwidthParameters
-from raftchaos.faults.network import tc
-from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.netstack import tc
+from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.nft_fault import TargetLocation
-from raftchaos.faults.network.ruleset import PacketAction, classifying_statements, policing_statements
 from raftchaos.faults.network.tc_fault import TcFault
+from raftchaos.faults.rules.ruleset import PacketAction, classifying_statements, policing_statements
 
 _INCOMING_BURST_BYTES: Final = 65_536
 """The number of bytes by which incoming traffic may briefly exceed the rate.

@@ -9,15 +9,16 @@ from raftchaos.common.errors import RevertFailed
 from raftchaos.faults.base import EndedInjections, Host
 from raftchaos.faults.catalog.network_delay import FAULT, NetworkDelayParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.network import tc
+from raftchaos.faults.machine import process_tree
+from raftchaos.faults.netstack import tc
+from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.network.delay_process import DelayProcess
 from raftchaos.faults.network.delay_worker import Impairments
-from raftchaos.faults.network.netns import NetNamespace
 from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault
-from raftchaos.faults.network.ruleset import PacketAction, delay_action
 from raftchaos.faults.network.tc_fault import TcFault
-from raftchaos.faults.runtime import capabilities, counters
-from raftchaos.faults.stress import process_tree
+from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.results import counters
+from raftchaos.faults.rules.ruleset import PacketAction, delay_action
 
 
 class NetworkDelay(TcFault[NetworkDelayParameters]):

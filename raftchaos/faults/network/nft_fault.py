@@ -27,28 +27,21 @@ from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system.threads import Batcher, run_blocking
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone, check_discovered_target
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.network import (
-    exemption_policy,
-    host_resolver,
-    live_rules,
-    netns,
-    nftables,
-    ruleset,
-    self_isolation_check,
-    target_resolver,
-    undo,
-)
-from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
-from raftchaos.faults.network.nftables import NamespacedScript, install_rules, refill_sets
-from raftchaos.faults.network.ruleset import Network, PacketAction, PacketMatch
+from raftchaos.faults.netstack import netns, nftables
+from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.netstack.nftables import NamespacedScript, install_rules, refill_sets
+from raftchaos.faults.network import exemption_policy, live_rules, self_isolation_check, undo
 from raftchaos.faults.parameters.network_parameters import NamespaceParameters, NetworkParameters, port_range
-from raftchaos.faults.runtime import capabilities, counters
-from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.faults.selection import rules as selection_rules
+from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.results import counters
+from raftchaos.faults.rules import ruleset, selection_rules
+from raftchaos.faults.rules.ruleset import Network, PacketAction, PacketMatch
+from raftchaos.faults.selection import host_resolver, target_resolver
 from raftchaos.faults.selection.follower import Follower
-from raftchaos.faults.selection.model import Selection, Traffic
 from raftchaos.faults.selection.wording import describe_traffic
 from raftchaos.faults.spec.safeguards import SELF_HARM
+from raftchaos.faults.target_cache import TargetCache
+from raftchaos.faults.traffic import Selection, Traffic
 
 
 @dataclass(frozen=True, slots=True)

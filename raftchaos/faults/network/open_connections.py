@@ -12,11 +12,11 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from raftchaos.faults.network import nftables, sock_diag, stray_syn
-from raftchaos.faults.network.exemptions import Exemptions
-from raftchaos.faults.network.ruleset import Network, PacketMatch, Ports, RuleSpec
-from raftchaos.faults.network.sock_diag import TcpSocket
-from raftchaos.faults.selection.model import SocketOwner, Traffic
+from raftchaos.faults.netstack import nftables, sock_diag, stray_syn
+from raftchaos.faults.netstack.sock_diag import TcpSocket
+from raftchaos.faults.rules.exemptions import Exemptions
+from raftchaos.faults.rules.ruleset import Network, PacketMatch, Ports, RuleSpec
+from raftchaos.faults.traffic import SocketOwner, Traffic
 
 _RESET_TIMEOUT_SECONDS: Final = 0.1
 """The time that a local socket gets to answer a stray SYN. No network is involved, so it usually does so at once."""
@@ -117,7 +117,7 @@ def _is_exempt(exemptions: Exemptions, connection: TcpSocket) -> bool:
 
 
 def _select_traffic(traffic: Traffic, connections: list[TcpSocket]) -> list[TcpSocket]:
-    """Apply the conditions of `raftchaos.faults.selection.rules` to sockets."""
+    """Apply the conditions of `raftchaos.faults.rules.selection_rules` to sockets."""
     client = traffic.client
     if client.spared is not None:
         spared = _owned_by(client.spared, connections)

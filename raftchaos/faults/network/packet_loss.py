@@ -8,7 +8,7 @@ from __future__ import annotations
 from raftchaos.faults.base import Host
 from raftchaos.faults.catalog.packet_loss import FAULT, PacketLossParameters
 from raftchaos.faults.network.nft_fault import PacketFilterFault
-from raftchaos.faults.network.ruleset import drop_action
+from raftchaos.faults.rules.ruleset import drop_action
 
 
 def make(host: Host) -> PacketFilterFault[PacketLossParameters]:

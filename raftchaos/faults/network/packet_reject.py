@@ -13,8 +13,8 @@ from raftchaos.faults.base import Host
 from raftchaos.faults.catalog.packet_reject import FAULT, PacketRejectParameters
 from raftchaos.faults.network import open_connections
 from raftchaos.faults.network.nft_fault import NetworkInjection, PacketFilterFault
-from raftchaos.faults.network.ruleset import PacketAction, RuleSpec, reject_action
-from raftchaos.faults.runtime import counters
+from raftchaos.faults.results import counters
+from raftchaos.faults.rules.ruleset import PacketAction, RuleSpec, reject_action
 from raftchaos.proxy.results.coverage import MissCause
 
 

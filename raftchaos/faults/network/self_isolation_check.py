@@ -18,9 +18,9 @@ from typing import Final
 
 from raftchaos.common.errors import Refused
 from raftchaos.common.network.address import parse_address
-from raftchaos.faults.network.ruleset import PacketMatch, Ports
-from raftchaos.faults.selection.model import Traffic
+from raftchaos.faults.rules.ruleset import PacketMatch, Ports
 from raftchaos.faults.spec.safeguards import DISABLE_SAFEGUARD_HINT
+from raftchaos.faults.traffic import Traffic
 
 _LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network("::1/128"))
 _LOOPBACK_HOSTS: Final = (ipaddress.ip_network("127.0.0.1/32"), ipaddress.ip_network("::1/128"))

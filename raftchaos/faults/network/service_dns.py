@@ -17,8 +17,8 @@ from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
 from raftchaos.common.errors import Refused
-from raftchaos.faults.network import dns_messages
-from raftchaos.faults.network.dns_messages import DNS_PORT, AddressRecord
+from raftchaos.faults.netstack import dns_messages
+from raftchaos.faults.netstack.dns_messages import DNS_PORT, AddressRecord
 from raftchaos.faults.parameters.network_parameters import is_dns_name
 
 _MAX_FILE_BYTES: Final = 1024 * 1024

@@ -18,13 +18,14 @@ from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Host
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.network import target_resolver, tc
-from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.netstack import tc
+from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.netstack.tc import ForeignQdiscError
 from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault, TargetLocation, build_packet_match
-from raftchaos.faults.network.ruleset import Network, PacketMatch
-from raftchaos.faults.network.tc import ForeignQdiscError
 from raftchaos.faults.parameters.network_parameters import NetworkParameters
-from raftchaos.faults.selection.model import Traffic
+from raftchaos.faults.rules.ruleset import Network, PacketMatch
+from raftchaos.faults.selection import target_resolver
+from raftchaos.faults.traffic import Traffic
 
 
 class TcFault[P: NetworkParameters](NftFault[P]):

@@ -19,8 +19,8 @@ from typing import Final
 
 from raftchaos.common.network.moved_addresses import Address
 from raftchaos.common.network.netlink_codec import encode_attribute, parse_messages
-from raftchaos.faults.network import tun
-from raftchaos.faults.network.address_rules import Moves
+from raftchaos.faults.netstack import tun
+from raftchaos.faults.rules.address_rules import Moves
 
 _FAMILY_BY_IP_VERSION: Final = {4: socket.AF_INET, 6: socket.AF_INET6}
 _DEVICE_MTU: Final = 1280

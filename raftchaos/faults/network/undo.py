@@ -16,9 +16,10 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos.common.errors import RevertFailed
-from raftchaos.faults.network import netns, nftables, ruleset, sock_diag, stray_syn, tc
-from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
-from raftchaos.faults.stress import process_tree
+from raftchaos.faults.machine import process_tree
+from raftchaos.faults.netstack import netns, nftables, sock_diag, stray_syn, tc
+from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.rules import ruleset
 
 _KILL_TIMEOUT_SECONDS: Final = 0.7
 

@@ -3,8 +3,8 @@
 The package lives beside the faults because it finds a service as they do, and needs the same privileges and permission.
 
 - `instances` finds the instances on this node, checks the permission to watch them, and follows their replacements.
-- `rules` renders the nftables rules that copy an instance's packets, and `capture` has those copies counted by a
-  sandboxed process (`raftchaos.probes.service`).
+- `capture` copies an instance's packets with nftables rules, and has the copies counted by a sandboxed process
+  (`raftchaos.probes.service`).
 - `processes` follows an instance's processes, and `connections` lists its open connections.
 - `observer` combines all of that into one `ServiceActivity` for each second and instance.
 

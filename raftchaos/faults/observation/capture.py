@@ -17,10 +17,10 @@ from typing import Final
 from raftchaos.common.network.netlink_codec import NLMSG_ERROR, encode_attribute, encode_message, parse_messages
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.common.subprocesses import spawn
-from raftchaos.faults.network import netlink, netns, nftables
-from raftchaos.faults.network.netns import CommandError, NetNamespace
-from raftchaos.faults.network.ruleset import TABLE_PREFIX
-from raftchaos.faults.observation.rules import WatchedSockets, render_rules
+from raftchaos.faults.netstack import netlink, netns, nftables
+from raftchaos.faults.netstack.netns import CommandError, NetNamespace
+from raftchaos.faults.rules.observation_rules import WatchedSockets, render_rules
+from raftchaos.faults.rules.ruleset import TABLE_PREFIX
 from raftchaos.probes.service.ipc import MAX_DATAGRAM_BYTES, ReportRequest, TrafficReport
 
 _START_TIMEOUT_SECONDS: Final = 20.0

@@ -14,9 +14,9 @@ from typing import Final, NamedTuple
 
 from raftchaos.common.network import socket_table
 from raftchaos.common.system import syscalls
-from raftchaos.faults.network import netns, sock_diag
-from raftchaos.faults.network.netns import NetNamespace
-from raftchaos.faults.network.sock_diag import Endpoint, TcpSocket
+from raftchaos.faults.netstack import netns, sock_diag
+from raftchaos.faults.netstack.netns import NetNamespace
+from raftchaos.faults.netstack.sock_diag import Endpoint, TcpSocket
 from raftchaos.probes.results.service_activity import LinkActivity, LinkRole
 from raftchaos.probes.service.ipc import ReportRequest
 

@@ -16,18 +16,18 @@ from raftchaos.common.errors import NotFound, RaftchaosError, Refused
 from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.faults.base import NodeContext
 from raftchaos.faults.kubernetes.authorization import authorize_fault
-from raftchaos.faults.network import netns
-from raftchaos.faults.network.netns import NetNamespace
-from raftchaos.faults.network.sock_diag import Endpoint
-from raftchaos.faults.observation.rules import WatchedSockets
-from raftchaos.faults.process.procfs import read_process
+from raftchaos.faults.kubernetes.blast_radius import TargetBlastRadius, find_blast_radius
+from raftchaos.faults.machine.procfs import read_process
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.netstack.netns import NetNamespace
+from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.results.inventory import LocalService, NodeInventory, ServiceKind
-from raftchaos.faults.runtime.blast_radius import TargetBlastRadius, find_blast_radius
+from raftchaos.faults.rules.observation_rules import WatchedSockets
 from raftchaos.faults.selection import resolver
 from raftchaos.faults.selection.destinations import listening_endpoints
 from raftchaos.faults.selection.lookup import find_instances, unknown_name
-from raftchaos.faults.selection.model import Client, Selection, SocketOwner
 from raftchaos.faults.spec.resolved import Pod, ResolvedStep
+from raftchaos.faults.traffic import Client, Selection, SocketOwner
 
 MAX_INSTANCES: Final = 16
 """The most instances that one probe watches on a node. Each has a process of its own."""

@@ -15,12 +15,12 @@ from typing import Final
 from msgspec import structs
 
 from raftchaos.common.errors import RaftchaosError
-from raftchaos.faults.network.netns import CommandError, NamespaceGoneError
+from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError
 from raftchaos.faults.observation.capture import PacketCapture
 from raftchaos.faults.observation.connections import ConnectionTracker, KnownPorts, LinkName
 from raftchaos.faults.observation.instances import Instance, InstanceFinder, Observation
 from raftchaos.faults.observation.processes import ExitStatuses, ProcessTracker
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
 from raftchaos.measurements.probe_failures import ServiceNotObservable
 from raftchaos.probes.results.service_activity import MAX_LINKS, LinkActivity, LinkRole, ServiceActivity
 from raftchaos.probes.service.ipc import ReportRequest, TrafficReport

@@ -13,10 +13,10 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from raftchaos.faults.discovery.naming import program_name
-from raftchaos.faults.network import netns
-from raftchaos.faults.network.netns import CommandError, NamespaceGoneError
-from raftchaos.faults.process.containers import read_cgroup_file
-from raftchaos.faults.process.procfs import ProcessStatus, read_command_line, read_process
+from raftchaos.faults.machine.containers import read_cgroup_file
+from raftchaos.faults.machine.procfs import ProcessStatus, read_command_line, read_process
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError
 from raftchaos.faults.selection.follower import is_running
 from raftchaos.probes.results.service_activity import LASTING_PROCESS_MS, MAX_PROCESS_EVENTS, ProcessEvent
 

@@ -9,5 +9,5 @@ given by the `--plugins` option of `raftchaos peer`. An experiment uses such a p
 
 A *package plug-in* is an installed Python package that registers a fault type of its own.
 
-- `packages` loads package plug-ins from entry points, and finds the function that reverts each plug-in's fault.
+- `packages` loads package plug-ins from entry points.
 """

@@ -16,13 +16,12 @@ from raftchaos.common.errors import InjectionFailed, NotFound, Refused
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.subprocesses.plugin_files import validate_executable
 from raftchaos.common.system.threads import run_blocking
-from raftchaos.faults.base import CatalogFault, Host, NodeContext
+from raftchaos.faults.base import CatalogFault, Host, NodeContext, undo_parameters
 from raftchaos.faults.catalog.custom import FAULT, CustomParameters
 from raftchaos.faults.journal.records import UndoStep
+from raftchaos.faults.machine import process_tree
 from raftchaos.faults.plugins import executables
-from raftchaos.faults.runtime import counters
-from raftchaos.faults.runtime.injection import undo_parameters
-from raftchaos.faults.stress import process_tree
+from raftchaos.faults.results import counters
 
 TARGET_PREFIX = "plugin:"
 _MAX_OUTPUT_BYTES = 4096

@@ -25,7 +25,7 @@ from raftchaos.common.errors import RevertFailed
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.subprocesses.plugin_files import validate_executable
 from raftchaos.common.system import syscalls
-from raftchaos.faults.stress import process_tree
+from raftchaos.faults.machine import process_tree
 
 REVERT_TIMEOUT_SECONDS: Final = 1.2
 """How long `revert` may run.

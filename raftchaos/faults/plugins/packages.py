@@ -12,18 +12,18 @@ from __future__ import annotations
 
 import importlib
 import logging
-from collections.abc import Callable
 from importlib.metadata import EntryPoint, entry_points
-from typing import TYPE_CHECKING, Any, Final
+from typing import Final
 
-from raftchaos.common.errors import RevertFailed
-from raftchaos.faults import PLUGIN_MODULES
+from raftchaos.common.schema.fault_type import FaultType
+from raftchaos.faults.journal.plugin_steps import ENTRY_POINT_GROUP
+from raftchaos.faults.spec.registry import FAULTS
 
-if TYPE_CHECKING:
-    from raftchaos.common.schema.fault_type import FaultType
-
-ENTRY_POINT_GROUP: Final = "raftchaos.faults"
 log = logging.getLogger(__name__)
+
+
+PLUGIN_MODULES: Final[dict[str, str]] = {}
+"""The name of the module that implements each fault type from a third-party package, keyed by fault type."""
 
 
 def load() -> dict[str, str]:
@@ -32,8 +32,6 @@ def load() -> dict[str, str]:
     Returns:
         The error message for each plug-in that failed to load, by entry point name.
     """
-    from raftchaos.faults.spec.registry import FAULTS
-
     errors: dict[str, str] = {}
     for entry_point in sorted(entry_points(group=ENTRY_POINT_GROUP)):
         try:
@@ -52,18 +50,9 @@ def load() -> dict[str, str]:
     return errors
 
 
-def find_undo_handler(fault: str) -> Callable[[dict[str, Any]], dict[str, int]]:
-    """Return the `undo` function of a plug-in's fault. Raises `RevertFailed` if its package is not installed."""
-    for entry_point in entry_points(group=ENTRY_POINT_GROUP, name=fault):
-        handler: Callable[[dict[str, Any]], dict[str, int]] = importlib.import_module(entry_point.value).undo
-        return handler
-    raise RevertFailed(f"cannot revert the fault {fault}: no installed package provides it")
-
-
 def _load_fault_type(entry_point: EntryPoint) -> FaultType:
-    from raftchaos.common.schema.fault_type import FaultType
-    from raftchaos.faults.runtime.capabilities import REQUIREMENTS
-    from raftchaos.faults.spec.registry import FAULTS
+    # The requirements are slow to import, and most installations have no plug-in.
+    from raftchaos.faults.requirements.capabilities import REQUIREMENTS
 
     module = importlib.import_module(entry_point.value)
     fault_type = module.FAULT

@@ -15,8 +15,9 @@ from raftchaos.common.errors import InjectionFailed, Refused
 from raftchaos.common.network.container_engine import EngineVersion, is_removed_when_stopped, read_engine_version
 from raftchaos.common.subprocesses import spawn
 from raftchaos.faults.discovery.naming import parse_cgroups
-from raftchaos.faults.process import container_restart, containers, procfs, systemd
-from raftchaos.faults.process.procfs import ProcessStatus
+from raftchaos.faults.machine import containers, procfs, systemd
+from raftchaos.faults.machine.procfs import ProcessStatus
+from raftchaos.faults.process import container_restart
 from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.results.inventory import LocalService, ServiceKind
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.faults.discovery.naming import parse_cgroups
-from raftchaos.faults.process.containers import read_cgroup_file
+from raftchaos.faults.machine.containers import read_cgroup_file
 
 _INIT_PID: Final = 1
 _INITIAL_CGROUP_NAMESPACE: Final = 0xEFFFFFFB

@@ -20,11 +20,12 @@ from raftchaos.common.text import join_names
 from raftchaos.faults.base import CatalogFault, Host, NodeContext, check_discovered_target
 from raftchaos.faults.catalog.process_kill import FAULT, ProcessKillParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.process import selector, signals
-from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_process
+from raftchaos.faults.machine import selector
+from raftchaos.faults.machine.procfs import ProcessHandle, ProcessStatus, read_process
+from raftchaos.faults.process import signals
 from raftchaos.faults.process.replacement import ProcessSnapshot
-from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.spec.resolved import Pod
+from raftchaos.faults.target_cache import TargetCache
 from raftchaos.proxy.results.coverage import MissCause
 
 PID_TARGET: Final = "process"

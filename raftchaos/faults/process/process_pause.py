@@ -18,8 +18,9 @@ from raftchaos.common.errors import InjectionFailed, Refused
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.catalog.process_pause import FAULT, ProcessPauseParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.process import selector, undo
-from raftchaos.faults.process.procfs import ProcessHandle, read_process, read_running_process
+from raftchaos.faults.machine import selector
+from raftchaos.faults.machine.procfs import ProcessHandle, read_process, read_running_process
+from raftchaos.faults.process import undo
 
 _STOP_TIMEOUT_SECONDS: Final = 0.5
 """How long to wait for a process to stop. Its threads must first finish any work in the kernel."""

@@ -27,14 +27,15 @@ from raftchaos.common.system import syscalls
 from raftchaos.faults.base import CatalogFault, Host, NodeContext
 from raftchaos.faults.catalog.process_restart import FAULT, ProcessRestartParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.process import containers, dependency_restart, own_container, selector, systemd
+from raftchaos.faults.machine import containers, selector, systemd
+from raftchaos.faults.machine.procfs import ProcessStatus
+from raftchaos.faults.process import dependency_restart, own_container
 from raftchaos.faults.process.dependency_restart import ConnectionWatch, ProcessWatch, RestartWatch
-from raftchaos.faults.process.procfs import ProcessStatus
 from raftchaos.faults.process.replacement import ProcessSnapshot
-from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.faults.selection.model import Selection
+from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.spec.traffic_access import TrafficAccess
+from raftchaos.faults.target_cache import TargetCache
+from raftchaos.faults.traffic import Selection
 from raftchaos.proxy.results.effects import EXIT_CODE_COUNTER
 
 _COMMAND_TIMEOUT_SECONDS: Final = 3600.0

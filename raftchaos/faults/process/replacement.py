@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from raftchaos.common.errors import RaftchaosError
-from raftchaos.faults.process.procfs import ProcessStatus, listeners_by_pid
+from raftchaos.faults.machine.procfs import ProcessStatus, listeners_by_pid
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from raftchaos.faults.process.procfs import ProcessHandle
+from raftchaos.faults.machine.procfs import ProcessHandle
 
 _DELIVERY_TIMEOUT_SECONDS: Final = 0.3
 """How long to wait for delivery. A process takes longer only if it is stopped or blocked in the kernel."""

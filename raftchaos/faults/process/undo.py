@@ -9,7 +9,7 @@ import signal
 from typing import Any
 
 from raftchaos.common.errors import RevertFailed
-from raftchaos.faults.process.procfs import ProcessHandle
+from raftchaos.faults.machine.procfs import ProcessHandle
 
 
 def resume(step: dict[str, Any]) -> dict[str, int]:

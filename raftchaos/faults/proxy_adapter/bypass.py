@@ -23,10 +23,11 @@ from typing import Final, TypeVar
 from raftchaos.common.errors import NotFound
 from raftchaos.common.network.address import is_wildcard_domain, parse_address, parse_service
 from raftchaos.common.system.threads import DedicatedThread
-from raftchaos.faults.network import host_resolver, sock_diag
-from raftchaos.faults.network.netns import CommandError
-from raftchaos.faults.network.sock_diag import Endpoint, TcpSocket
-from raftchaos.faults.process import procfs
+from raftchaos.faults.machine import procfs
+from raftchaos.faults.netstack import sock_diag
+from raftchaos.faults.netstack.netns import CommandError
+from raftchaos.faults.netstack.sock_diag import Endpoint, TcpSocket
+from raftchaos.faults.selection import host_resolver
 from raftchaos.proxy.results.coverage import MissCause
 
 T = TypeVar("T")

@@ -22,19 +22,20 @@ from raftchaos.common.system import portability
 from raftchaos.faults.base import CatalogFault, EndedInjections, Fault, Host, NodeContext, TargetGone
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
-from raftchaos.faults.network import host_resolver, self_isolation_check
+from raftchaos.faults.network import self_isolation_check
 from raftchaos.faults.proxy_adapter.bypass import BypassDetector
 from raftchaos.faults.redirect import plan as redirect_plan
 from raftchaos.faults.redirect.firewall import check_firewall
 from raftchaos.faults.redirect.plan import RedirectPlan
 from raftchaos.faults.redirect.shared import SharedRedirect, key_directory
-from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.faults.selection import rules as selection_rules
-from raftchaos.faults.selection.model import Selection
+from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.rules import selection_rules
+from raftchaos.faults.selection import host_resolver
 from raftchaos.faults.spec.catalog_text import explain_protocol_mismatch
 from raftchaos.faults.spec.safeguards import SELF_HARM
 from raftchaos.faults.spec.traffic_access import NOT_HTTP_HINT, TrafficAccess
+from raftchaos.faults.target_cache import TargetCache
+from raftchaos.faults.traffic import Selection
 from raftchaos.proxy.catalog import REDIRECT, proxy_fault_type
 from raftchaos.proxy.catalog.redirect import RedirectParameters
 from raftchaos.proxy.control.interface import ProxyControl

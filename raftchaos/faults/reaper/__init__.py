@@ -8,7 +8,6 @@ the main process is frozen in the middle of injecting a fault, the reaper first 
 - `main` is the entry point of the reaper process.
 - `supervisor` runs in the main process. It keeps a reaper running and sends it the lease.
 - `protocol` defines the supervisor's requests to the reaper, and serves them on a Unix socket.
-- `pid_watch` watches and kills a process safely despite the reuse of PIDs.
 
 The reaper must work when everything else fails, so it has few dependencies and this file imports nothing.
 """

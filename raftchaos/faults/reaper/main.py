@@ -33,7 +33,7 @@ from raftchaos.common.system.files import open_lock
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.faults.reaper.pid_watch import WatchedProcess, process_start_time
+from raftchaos.faults.machine.pid_watch import WatchedProcess, process_start_time
 from raftchaos.faults.reaper.protocol import ControlSocket, ReaperMessage
 
 log = logging.getLogger("raftchaos.reaper")

@@ -22,8 +22,8 @@ from raftchaos.common.system.clock import Backoff, Clock
 from raftchaos.common.system.files import is_locked
 from raftchaos.common.system.portability import short_socket_path
 from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.machine.pid_watch import WatchedProcess, process_start_time
 from raftchaos.faults.reaper.main import read_pid_file
-from raftchaos.faults.reaper.pid_watch import WatchedProcess, process_start_time
 from raftchaos.faults.reaper.protocol import SOCKET_NAME
 
 log = logging.getLogger(__name__)

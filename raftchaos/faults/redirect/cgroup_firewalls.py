@@ -21,12 +21,12 @@ from typing import Final
 from raftchaos.common.network import socket_table as sockets
 from raftchaos.common.system import syscalls
 from raftchaos.faults.discovery.naming import parse_cgroups
-from raftchaos.faults.network import netns
-from raftchaos.faults.network.netns import NamespaceGoneError, NetNamespace
-from raftchaos.faults.process.containers import read_cgroup_file
-from raftchaos.faults.process.procfs import read_process
-from raftchaos.faults.selection.model import Client
-from raftchaos.faults.stress import cgroups
+from raftchaos.faults.machine import cgroups
+from raftchaos.faults.machine.containers import read_cgroup_file
+from raftchaos.faults.machine.procfs import read_process
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.netstack.netns import NamespaceGoneError, NetNamespace
+from raftchaos.faults.traffic import Client
 
 # From linux/bpf.h.
 _BPF_PROG_QUERY: Final = 16

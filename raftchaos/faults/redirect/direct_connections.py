@@ -14,11 +14,11 @@ from functools import partial
 from typing import Final
 
 from raftchaos.common.system.threads import run_blocking
-from raftchaos.faults.network import netns, sock_diag
-from raftchaos.faults.network.sock_diag import TcpSocket
-from raftchaos.faults.process import procfs
+from raftchaos.faults.machine import procfs
+from raftchaos.faults.netstack import netns, sock_diag
+from raftchaos.faults.netstack.sock_diag import TcpSocket
 from raftchaos.faults.redirect.draining import needs_long_pause
-from raftchaos.faults.selection.model import Traffic
+from raftchaos.faults.traffic import Traffic
 
 _POLL_SECONDS: Final = 0.02
 

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from typing import Final, assert_never
 
 from raftchaos.common.errors import Refused
-from raftchaos.faults.network import netns
-from raftchaos.faults.network.netns import CommandError
-from raftchaos.faults.network.sock_diag import TcpSocket
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.netstack.netns import CommandError
+from raftchaos.faults.netstack.sock_diag import TcpSocket
 from raftchaos.faults.redirect.cgroup_firewalls import CgroupFirewall, UnreadableCgroup, find_cgroup_firewalls
 from raftchaos.faults.redirect.firewall_rules import SocketProperty, SocketRule, find_legacy_rules, find_nftables_rules
-from raftchaos.faults.selection.model import Client
+from raftchaos.faults.traffic import Client
 
 _PROPERTY_NAMES: Final = {
     SocketProperty.CGROUP: "cgroup",

@@ -25,9 +25,9 @@ from raftchaos.common.network.netlink_codec import (
     parse_attributes,
 )
 from raftchaos.common.system import syscalls
-from raftchaos.faults.network import netlink
-from raftchaos.faults.network.netns import CommandError
-from raftchaos.faults.network.ruleset import TABLE_PREFIX
+from raftchaos.faults.netstack import netlink
+from raftchaos.faults.netstack.netns import CommandError
+from raftchaos.faults.rules.ruleset import TABLE_PREFIX
 
 _MAX_READ_ATTEMPTS: Final = 5
 """How often rules are read if they change meanwhile."""

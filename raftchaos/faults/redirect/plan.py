@@ -14,16 +14,17 @@ from typing import Final
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.network.address import is_ip_address
 from raftchaos.common.system.users import User
-from raftchaos.faults.network import host_resolver, netns, target_resolver
-from raftchaos.faults.network.netns import NetNamespace
-from raftchaos.faults.network.sock_diag import Endpoint
-from raftchaos.faults.process import procfs
+from raftchaos.faults.machine import procfs
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.netstack.netns import NetNamespace
+from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.redirect import trial_connections
 from raftchaos.faults.redirect.direct_connections import DirectConnections
-from raftchaos.faults.selection.model import Client, Selection, Traffic
+from raftchaos.faults.selection import host_resolver, target_resolver
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import Consent, TrafficAccess
+from raftchaos.faults.traffic import Client, Selection, Traffic
 from raftchaos.proxy.catalog import ALL_PROXY_FAULTS, proxy_fault_type
 from raftchaos.proxy.spec.proxy_spec import to_proxy_name
 from raftchaos.proxy.tls import pod_certificates

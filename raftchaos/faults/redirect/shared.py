@@ -19,17 +19,17 @@ from raftchaos.common import limits
 from raftchaos.common.errors import InjectionFailed, RaftchaosError
 from raftchaos.common.network.address import HTTPS_PREFIX, format_address
 from raftchaos.common.system.threads import run_blocking
-from raftchaos.faults.network import netns
-from raftchaos.faults.network.netns import CommandError, NamespaceGoneError
-from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError
+from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.redirect import tables, trial_connections, undo
 from raftchaos.faults.redirect.direct_connections import DirectConnections
 from raftchaos.faults.redirect.draining import drain_connections
 from raftchaos.faults.redirect.plan import RedirectPlan
 from raftchaos.faults.selection.follower import Follower
-from raftchaos.faults.selection.model import Traffic
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.traffic_access import check_addresses
+from raftchaos.faults.traffic import Traffic
 from raftchaos.proxy.control.interface import ProxyControl
 from raftchaos.proxy.results.coverage import TLS_REQUIRED_COUNTER, MissCause
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec

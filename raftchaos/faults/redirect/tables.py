@@ -20,10 +20,11 @@ from typing import Final, NamedTuple
 from raftchaos.common import limits
 from raftchaos.common.network.nat import PROXY_SOCKET_MARK
 from raftchaos.common.system.users import User
-from raftchaos.faults.network import conntrack, netns, nftables, ruleset
-from raftchaos.faults.network.sock_diag import Endpoint
-from raftchaos.faults.redirect import rules, trial_connections
+from raftchaos.faults.netstack import conntrack, netns, nftables
+from raftchaos.faults.netstack.sock_diag import Endpoint
+from raftchaos.faults.redirect import trial_connections
 from raftchaos.faults.redirect.plan import RedirectPlan
+from raftchaos.faults.rules import redirect_rules, ruleset
 from raftchaos.proxy.spec.redirects import CallerMaps
 
 _LOOPBACK_BY_IP_VERSION: Final = {4: (socket.AF_INET, "127.0.0.1"), 6: (socket.AF_INET6, "::1")}
@@ -45,13 +46,15 @@ def open_proxy_sockets(plan: RedirectPlan, users: Sequence[User], stack: context
         InjectionFailed: The firewall would drop a call of one of the users if it were redirected.
     """
     listeners = netns.call_in(plan.namespace, partial(_listen_on_loopback, stack))
-    script, recording_rules, callers = rules.render_nat_table(_new_table_name(), ports_of(listeners), _tls_port(plan))
+    script, recording_rules, callers = redirect_rules.render_nat_table(
+        _new_table_name(), ports_of(listeners), _tls_port(plan)
+    )
     nat_table = stack.enter_context(nftables.install_owned_table(plan.namespace, script, recording_rules))
     destination_by_version = {endpoint.address.version: endpoint for endpoint in plan.destinations}
     for version in destination_by_version.keys() & listeners.keys():
         destination = destination_by_version[version]
         listener = listeners[version]
-        mark = rules.trial_mark(listener.getsockname()[1])
+        mark = redirect_rules.trial_mark(listener.getsockname()[1])
         for user in users:
             trial_connections.check_way_to_proxy(plan.namespace, user, destination, listener, mark)
     return ProxySockets(nat_table, listeners, callers)
@@ -67,8 +70,8 @@ def install_rules(
 ) -> tuple[socket.socket, bytes]:
     """Redirect new connections for the length of a lease. Return the rules' owner, and the renewing transaction."""
     table = _new_table_name()
-    script = rules.render_outbound(table, plan.name, plan.traffic, ports, _tls_port(plan))
-    renewal = nftables.encode_renewal(table, rules.OBJECT_PREFIX, limits.LEASE_SECONDS)
+    script = redirect_rules.render_outbound(table, plan.name, plan.traffic, ports, _tls_port(plan))
+    renewal = nftables.encode_renewal(table, redirect_rules.OBJECT_PREFIX, limits.LEASE_SECONDS)
     return stack.enter_context(nftables.install_owned_table(plan.namespace, script)), renewal
 
 

@@ -16,9 +16,9 @@ from typing import Final
 from raftchaos.common.errors import InjectionFailed
 from raftchaos.common.network.nat import PROXY_SOCKET_MARK
 from raftchaos.common.system.users import User, create_tcp_socket_as
-from raftchaos.faults.network import netns
-from raftchaos.faults.network.netns import NetNamespace
-from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.netstack.netns import NetNamespace
+from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.proxy.runtime import http_query
 
 _LOOPBACK_TIMEOUT_MS: Final = 300

@@ -1,5 +1,6 @@
 """The results of a node's faults, as data. Nothing here performs I/O.
 
+- `counters` adds and merges effects.
 - `observed_faults` describes the faults found on a machine, compared with its undo journal.
 - `early_end_reasons` lists why a node ends a run early although it has not failed.
 - `target_loss` describes when a run lost a target.

@@ -40,19 +40,18 @@ from raftchaos.common.system import portability
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.common.text import join_names
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Fault, Host
 from raftchaos.faults.journal.async_store import AsyncUndoJournal
 from raftchaos.faults.journal.records import Effects
 from raftchaos.faults.kubernetes.authorization import build_authorizer
-from raftchaos.faults.kubernetes.pod_watcher import PodWatcher
 from raftchaos.faults.proxy_adapter.managed import ProxyFault
-from raftchaos.faults.results import early_end_reasons
+from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.results import counters, early_end_reasons
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.results.target_loss import TargetLoss
-from raftchaos.faults.runtime import capabilities, counters
 from raftchaos.faults.runtime.drift import take_inventory
 from raftchaos.faults.runtime.error_guard import build_supported_faults, wrap_unexpected_errors
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.faults.runtime.injection import (
     Injection,
     build_undo_plan,
@@ -68,6 +67,7 @@ from raftchaos.faults.runtime.injection import (
 )
 from raftchaos.faults.runtime.interface import InjectionTimedOut, RevertResult
 from raftchaos.faults.runtime.monitor import FaultMonitor, wait_for_recovery
+from raftchaos.faults.runtime.pod_watcher import PodWatcher
 from raftchaos.faults.runtime.pulse import beats
 from raftchaos.faults.runtime.targets import DecodedFault, TargetResolver
 from raftchaos.faults.spec.registry import FAULTS

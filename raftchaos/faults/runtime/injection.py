@@ -23,12 +23,12 @@ from typing import Any, Final
 
 from raftchaos.common import limits
 from raftchaos.common.errors import InjectionFailed, RaftchaosError, Refused, RevertFailed
-from raftchaos.common.schema.fault_type import TIMING_PARAMETERS, Parameters
+from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.common.text import format_names, join_names
-from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Fault, PermissionCheck
+from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Fault, PermissionCheck, undo_parameters
 from raftchaos.faults.journal.records import Effects, UndoStep
+from raftchaos.faults.results import counters
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
-from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.pulse import IMMEDIATE_BEAT, Beat
 from raftchaos.faults.spec.catalog_text import explain_no_effect
@@ -167,11 +167,6 @@ def _complete_undo_step(step: UndoStep, injection: Injection) -> UndoStep:
     if "parameters" in step:
         completed["parameters"] = undo_parameters(injection.parameters)
     return completed
-
-
-def undo_parameters(parameters: Parameters) -> dict[str, Any]:
-    """Encode parameters as plain data for an undo step, leaving out those that control the fault's timing."""
-    return {name: value for name, value in parameters.to_document().items() if name not in TIMING_PARAMETERS}
 
 
 def total_effects(injections: Sequence[Injection]) -> Effects:

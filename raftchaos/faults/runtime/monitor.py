@@ -29,7 +29,7 @@ from raftchaos.common.runs import RunId
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Fault, TargetGone
-from raftchaos.faults.process import pods
+from raftchaos.faults.machine import pods
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors

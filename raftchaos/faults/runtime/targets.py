@@ -16,6 +16,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
 from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.faults.base import Fault, NodeContext
+from raftchaos.faults.kubernetes.authorization import Authorizer
 from raftchaos.faults.proxy_adapter.managed import find_tls_passthrough_proxies
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import TargetReporter
@@ -26,12 +27,6 @@ from raftchaos.proxy.control.interface import ProxyControl
 TARGET_LOOKUP_TIMEOUT: Final = 10.0
 """A slower lookup counts as hung, for example on a file system whose server is gone."""
 T = TypeVar("T")
-
-Authorizer = Callable[[str, Parameters, NodeContext, ResolvedStep], None]
-"""Checks that a fault of a step may affect a target.
-
-It raises `Refused` if permission is denied, and `ApiServerFailed` if the permission cannot be checked right now.
-"""
 
 
 class DecodedFault(NamedTuple):

@@ -2,9 +2,10 @@
 
 A *selection* consists of the parameters `service`, `dependency` and `externalHost`. It is resolved to *clients*, whose
 sockets a firewall rule can recognize, and to *destinations*, the addresses and ports that they dial.
+`raftchaos.faults.traffic` defines these types.
 
-- `model` defines these types.
 - `lookup`, `clients` and `destinations` derive them from the nodes' inventories, and perform no I/O.
 - `resolver` reads the inventories, and `follower` repeats that while a fault is active.
-- `rules` renders the result as conditions for nftables, and `wording` describes it for a dry run.
+- `target_resolver` turns parameters into namespaces and interfaces, and `host_resolver` resolves host names.
+- `wording` describes the result for a dry run.
 """

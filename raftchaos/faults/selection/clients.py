@@ -12,7 +12,7 @@ from pathlib import PurePosixPath
 from raftchaos.common.errors import Refused
 from raftchaos.common.text import join_names
 from raftchaos.faults.results.inventory import LocalService
-from raftchaos.faults.selection.model import Cgroup, SocketOwner
+from raftchaos.faults.traffic import Cgroup, SocketOwner
 
 
 def exclusive_owner(

@@ -14,7 +14,7 @@ from typing import Final
 from raftchaos.common.errors import NotFound
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.text import join_names
-from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.results.inventory import AddressTranslation, LocalService, NodeInventory
 from raftchaos.faults.selection.lookup import OtherNodes, find_instances, similar_name, unknown_name
 

@@ -16,8 +16,8 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from raftchaos.common.errors import NotFound, RaftchaosError, Refused
-from raftchaos.faults.network.sock_diag import Endpoint
-from raftchaos.faults.selection.model import Client, SocketOwner, Traffic
+from raftchaos.faults.netstack.sock_diag import Endpoint
+from raftchaos.faults.traffic import Client, SocketOwner, Traffic
 
 _REFRESH_SECONDS: Final = 1.0
 _RESTART_POLL_SECONDS: Final = 0.1

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.text import join_names
-from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, RelatedProcesses, ServiceKind
 
 _MAX_LISTED_PROGRAMS: Final = 5

@@ -18,20 +18,20 @@ from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.subprocesses.sandbox import SANDBOX_UID
 from raftchaos.faults.discovery.naming import parse_cgroups
-from raftchaos.faults.network import host_resolver, netns, target_resolver
-from raftchaos.faults.network.netns import NetNamespace
-from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.machine.cgroups import unified_mount_point
+from raftchaos.faults.machine.containers import read_cgroup_file
+from raftchaos.faults.machine.procfs import oldest_pid, with_descendants
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.netstack.netns import NetNamespace
+from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.parameters.network_parameters import Namespace
-from raftchaos.faults.process.containers import read_cgroup_file
-from raftchaos.faults.process.procfs import oldest_pid, with_descendants
 from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, ServiceKind
-from raftchaos.faults.selection import destinations
+from raftchaos.faults.selection import destinations, host_resolver, target_resolver
 from raftchaos.faults.selection.clients import exclusive_owner
 from raftchaos.faults.selection.follower import ChangeHandler, Follower, FoundDestinations, is_running
 from raftchaos.faults.selection.lookup import DependencyQuery, OtherNodes, find_instances, unknown_name
-from raftchaos.faults.selection.model import Cgroup, Client, Selection, SocketOwner, Traffic
 from raftchaos.faults.spec.resolved import Pod
-from raftchaos.faults.stress.cgroups import unified_mount_point
+from raftchaos.faults.traffic import Cgroup, Client, Selection, SocketOwner, Traffic
 
 _MAX_FORMER_ADDRESSES: Final = 1_000
 _QUOTABLE_PATH: Final = re.compile(r"[\w/.:@\\+=, -]+", re.ASCII)

@@ -6,7 +6,7 @@ from pathlib import PurePosixPath
 
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.text import join_names
-from raftchaos.faults.selection.model import Client, Selection, Traffic
+from raftchaos.faults.traffic import Client, Selection, Traffic
 
 
 def describe_traffic(selection: Selection, traffic: Traffic) -> str:

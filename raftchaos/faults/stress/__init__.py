@@ -12,8 +12,7 @@ changes a limit instead, and `file_descriptors` can do either. All of these faul
 - `base` starts and supervises workers.
 - `worker` is the entry point of a worker, and `stressors` implements the stressors.
 - `progress_file` carries a worker's counters to the process that reverts the fault.
-- `process_tree` finds, measures and kills a stressor's processes.
-- `headroom`, `cgroups` and `filesystems` measure the available resources and their limits.
+- `headroom` and `filesystems` measure the available resources and their limits.
 - `disk_writers` finds the programs that a full disk would hit.
 - `undo` reverts the faults, and `sizes` formats byte counts.
 """

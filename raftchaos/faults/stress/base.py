@@ -29,11 +29,12 @@ from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.process import pods, selector
-from raftchaos.faults.process.procfs import ProcessStatus, oldest_pid, read_process
-from raftchaos.faults.runtime.target_cache import TargetCache
+from raftchaos.faults.machine import cgroups, pods, process_tree, selector
+from raftchaos.faults.machine.procfs import ProcessStatus, oldest_pid, read_process
 from raftchaos.faults.spec.resolved import Pod
-from raftchaos.faults.stress import cgroups, process_tree, progress_file, undo
+from raftchaos.faults.stress import progress_file, undo
+from raftchaos.faults.stress.stressors import Stressor
+from raftchaos.faults.target_cache import TargetCache
 
 _GRACE_PERIOD_SECONDS: Final = 0.6  # A worker that takes longer to stop is killed.
 
@@ -90,9 +91,9 @@ class StressorFault[P: Parameters](CatalogFault[P]):
     def stressor_parameters(self, parameters: P, target: str, files: list[str]) -> dict[str, Any]:
         """Return the parameters for the stressor. `files` is the result of `created_paths`."""
 
-    def stressor_name(self, parameters: P, target: str) -> str:
-        """Return the stressor's key in `stressors.STRESSORS`, which by default is the fault's type."""
-        return self.type
+    @abstractmethod
+    def stressor_class(self, parameters: P, target: str) -> type[Stressor]:
+        """Return the class of the stressor that the worker runs."""
 
     def resolve_targets(self, node: NodeContext, check_target: Callable[[Pod | None], str]) -> tuple[str, ...]:
         """Return one target per selected pod, or a single target for the node if no pods are selected.
@@ -158,8 +159,9 @@ class StressorFault[P: Parameters](CatalogFault[P]):
             identity = {"type": self.type, "key": key, "target": target}
             undo.append_private(injection.folder / _IDENTITY_FILE, json.dumps(identity))
             cgroups.create_cgroup(injection.step["cgroup"])
+            stressor_class = self.stressor_class(parameters, target)
             config = {
-                "stressor": self.stressor_name(parameters, target),
+                "stressor": f"{stressor_class.__module__}:{stressor_class.__name__}",
                 "parameters": stressor_parameters,
                 "deadline": lease_end,
                 "container_cgroups": container_cgroups,

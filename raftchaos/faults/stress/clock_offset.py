@@ -13,10 +13,12 @@ from raftchaos.common.subprocesses.plugin_files import plugin_executable
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.catalog.clock_offset import FAULT, ClockOffsetParameters
-from raftchaos.faults.process.selector import make_target_name
-from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.stress import process_tree, progress_file
+from raftchaos.faults.machine import process_tree
+from raftchaos.faults.machine.selector import make_target_name
+from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.stress import progress_file
 from raftchaos.faults.stress.base import StressorFault
+from raftchaos.faults.stress.stressors.faketime import FaketimeStressor
 
 
 class ClockOffset(StressorFault[ClockOffsetParameters]):
@@ -40,6 +42,9 @@ class ClockOffset(StressorFault[ClockOffsetParameters]):
         """Return the command as the target. Its executable must exist, and must not be writable by other users."""
         path = plugin_executable(self._host.plugins, parameters.command[0])
         return (make_target_name("command", path.name),)
+
+    def stressor_class(self, parameters: ClockOffsetParameters, target: str) -> type[FaketimeStressor]:
+        return FaketimeStressor
 
     def stressor_parameters(self, parameters: ClockOffsetParameters, target: str, files: list[str]) -> dict[str, Any]:
         """Return the command with its full path, the offset, and the path of libfaketime."""

@@ -15,6 +15,7 @@ from raftchaos.faults.catalog.cpu_load import FAULT, CpuLoadParameters
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import headroom
 from raftchaos.faults.stress.base import StressorFault, resource_target
+from raftchaos.faults.stress.stressors.cpu import CpuStressor
 
 
 class CpuLoad(StressorFault[CpuLoadParameters]):
@@ -35,6 +36,9 @@ class CpuLoad(StressorFault[CpuLoadParameters]):
         with self.limits_of(target):
             worker_count, percent = _plan_workers(parameters)
         return f"keeps {worker_count} of {os.cpu_count()} CPUs busy for {percent:.3g} % of their time"
+
+    def stressor_class(self, parameters: CpuLoadParameters, target: str) -> type[CpuStressor]:
+        return CpuStressor
 
     def stressor_parameters(self, parameters: CpuLoadParameters, target: str, files: list[str]) -> dict[str, Any]:
         """Return the number of busy processes and the percentage of time for which each is busy."""

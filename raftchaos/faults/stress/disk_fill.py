@@ -19,6 +19,9 @@ from raftchaos.faults.stress import filesystems
 from raftchaos.faults.stress.base import StressorFault
 from raftchaos.faults.stress.disk_writers import DiskWriterFinder, DiskWriters
 from raftchaos.faults.stress.sizes import format_bytes
+from raftchaos.faults.stress.stressors import Stressor
+from raftchaos.faults.stress.stressors.disk_space import DiskSpaceStressor
+from raftchaos.faults.stress.stressors.full_disk import FullDiskStressor
 
 _DEFAULT_FILL_BYTES: Final = 1024 * 1024 * 1024
 
@@ -104,9 +107,10 @@ class DiskFill(StressorFault[DiskFillParameters]):
         """Return whether the fault leaves nothing free. It never does that to the machine's or the peer's own disk."""
         return parameters.full and not any(self._critical_contents(path))
 
-    def stressor_name(self, parameters: DiskFillParameters, target: str) -> str:
+    def stressor_class(self, parameters: DiskFillParameters, target: str) -> type[Stressor]:
         """Return the stressor that leaves nothing free if that is wanted and safe, and otherwise the usual one."""
-        return "full_disk" if self._takes_last_block(parameters, filesystems.directory_of_target(target)) else self.type
+        takes_last_block = self._takes_last_block(parameters, filesystems.directory_of_target(target))
+        return FullDiskStressor if takes_last_block else DiskSpaceStressor
 
     def created_paths(self, target: str, token: str) -> list[str]:
         """Return the path of the file that takes up the space. `token` is the stressor's unique ID."""

@@ -15,6 +15,7 @@ from raftchaos.faults.catalog.disk_io_load import FAULT, DiskIoLoadParameters
 from raftchaos.faults.stress import filesystems, headroom
 from raftchaos.faults.stress.base import StressorFault
 from raftchaos.faults.stress.sizes import format_bytes
+from raftchaos.faults.stress.stressors.disk_io import DiskIoStressor
 
 
 class DiskIoLoad(StressorFault[DiskIoLoadParameters]):
@@ -55,6 +56,9 @@ class DiskIoLoad(StressorFault[DiskIoLoadParameters]):
     def created_paths(self, target: str, token: str) -> list[str]:
         """Return the directory that holds the stressor's files. `token` is the stressor's unique ID."""
         return [f"{filesystems.directory_of_target(target)}/.raftchaos-io-{token}"]
+
+    def stressor_class(self, parameters: DiskIoLoadParameters, target: str) -> type[DiskIoStressor]:
+        return DiskIoStressor
 
     def stressor_parameters(self, parameters: DiskIoLoadParameters, target: str, files: list[str]) -> dict[str, Any]:
         """Return the stressor's directory and its number of processes."""

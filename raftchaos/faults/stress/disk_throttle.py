@@ -19,10 +19,10 @@ from raftchaos.common.errors import InjectionFailed, NotFound, Refused
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.catalog.disk_throttle import FAULT, DiskThrottleParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.process import selector
-from raftchaos.faults.process.containers import read_cgroup_file
-from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.faults.stress import cgroups, undo
+from raftchaos.faults.machine import cgroups, selector
+from raftchaos.faults.machine.containers import read_cgroup_file
+from raftchaos.faults.stress import undo
+from raftchaos.faults.target_cache import TargetCache
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.common.system import syscalls
-from raftchaos.faults.process.procfs import ProcessStatus, read_process
+from raftchaos.faults.machine.procfs import ProcessStatus, read_process
 from raftchaos.faults.stress import filesystems
 
 _WATCH_SECONDS: Final = 0.3

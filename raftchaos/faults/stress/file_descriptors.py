@@ -21,10 +21,11 @@ from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Host, NodeContext, TargetGone
 from raftchaos.faults.catalog.file_descriptors import FAULT, FileDescriptorsParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.process import selector
-from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_process, read_running_process
-from raftchaos.faults.stress import headroom, process_tree, undo
+from raftchaos.faults.machine import process_tree, selector
+from raftchaos.faults.machine.procfs import ProcessHandle, ProcessStatus, read_process, read_running_process
+from raftchaos.faults.stress import headroom, undo
 from raftchaos.faults.stress.base import StressorFault
+from raftchaos.faults.stress.stressors.descriptors import DescriptorStressor
 
 _HOST_TARGET: Final = "descriptors"
 
@@ -86,6 +87,9 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
     def dry_run(self, parameters: FileDescriptorsParameters, target: str) -> str | None:
         """Name the process that would be limited, since a pattern may match more than intended."""
         return None if target == _HOST_TARGET else f"limits {selector.describe_process_target(target)}"
+
+    def stressor_class(self, parameters: FileDescriptorsParameters, target: str) -> type[DescriptorStressor]:
+        return DescriptorStressor
 
     def stressor_parameters(
         self, parameters: FileDescriptorsParameters, target: str, files: list[str]

@@ -18,8 +18,8 @@ from typing import Final
 
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
-from raftchaos.faults.process import pods
-from raftchaos.faults.reaper.pid_watch import read_stat
+from raftchaos.faults.machine import pods
+from raftchaos.faults.machine.pid_watch import read_stat
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import headroom
 

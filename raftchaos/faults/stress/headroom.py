@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.common.errors import Refused
-from raftchaos.faults.stress import cgroups
+from raftchaos.faults.machine import cgroups
 
 MIN_FREE_MEMORY_BYTES: Final = 256 * 1024 * 1024
 """Faults leave this much memory available, or 5% of the total if that is more."""

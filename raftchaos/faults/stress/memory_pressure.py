@@ -16,7 +16,7 @@ from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.stress import headroom
 from raftchaos.faults.stress.base import StressorFault, resource_target
 from raftchaos.faults.stress.sizes import format_bytes
-from raftchaos.faults.stress.stressors.memory import MIN_CHUNK_BYTES
+from raftchaos.faults.stress.stressors.memory import MIN_CHUNK_BYTES, MemoryStressor
 
 
 class MemoryPressure(StressorFault[MemoryPressureParameters]):
@@ -50,6 +50,9 @@ class MemoryPressure(StressorFault[MemoryPressureParameters]):
             f"holds {format_bytes(size)} of {format_bytes(total)} of memory, "
             f"of which {format_bytes(free)} are available"
         )
+
+    def stressor_class(self, parameters: MemoryPressureParameters, target: str) -> type[MemoryStressor]:
+        return MemoryStressor
 
     def stressor_parameters(
         self, parameters: MemoryPressureParameters, target: str, files: list[str]

@@ -20,8 +20,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.common.errors import RevertFailed
-from raftchaos.faults.process.procfs import ProcessHandle, find_descendants
-from raftchaos.faults.stress import cgroups, process_tree, progress_file
+from raftchaos.faults.machine import cgroups, process_tree
+from raftchaos.faults.machine.procfs import ProcessHandle, find_descendants
+from raftchaos.faults.stress import progress_file
 
 _KILL_TIMEOUT_SECONDS: Final = 1.0
 """The time for a killed process to release its memory. After that, the step fails and is retried."""

@@ -4,7 +4,7 @@
 
 The first line on standard input is a JSON object with these keys:
 
-- `stressor` and `parameters`: the stressor's name and parameters.
+- `stressor` and `parameters`: the stressor's class, as `module:class`, and its parameters.
 - `parent`: the PID of the peer's main process.
 - `folder`: the directory for the file in which the worker reports its progress.
 - `cgroup`: the stressor's own cgroup, if it has one.
@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.common.system import syscalls
-from raftchaos.faults.stress import cgroups
+from raftchaos.faults.machine import cgroups
 from raftchaos.faults.stress.progress_file import ProgressWriter, StressorProgress
 from raftchaos.faults.stress.stressors import Stressor, StressorError, make_stressor
 from raftchaos.faults.stress.stressors.workers import die_with_parent

@@ -27,7 +27,7 @@ from raftchaos.common.records.record import from_plain, pack
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.faults.observation.instances import Observation
-from raftchaos.faults.selection.model import Selection
+from raftchaos.faults.traffic import Selection
 from raftchaos.measurements.call_log import RequestPeriod
 from raftchaos.measurements.probe_failures import (
     HealthScoreTooLow,

@@ -14,7 +14,7 @@ from raftchaos.common.network.kubernetes import Kubernetes
 from raftchaos.common.schema.base import SpecModel
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.kubernetes.authorization import check_user
-from raftchaos.faults.network import host_resolver
+from raftchaos.faults.selection import host_resolver
 from raftchaos.probes.catalog.base import find_hosts
 
 Address = IPv4Address | IPv6Address

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.records.record import PeerMessage, pack, unpack
 from raftchaos.common.system.threads import ComputeThread
-from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.results.inventory import NodeInventory, ServiceKind
 from raftchaos.faults.selection.destinations import relevant_parts
 from raftchaos.node.context import PeerContext

@@ -23,7 +23,7 @@ from raftchaos.common.network.address import parse_address
 from raftchaos.common.records.record import Record
 from raftchaos.common.subprocesses import sandbox
 from raftchaos.common.system import portability
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.node.config import PeerSettings
 from raftchaos.node.data_directory import disk_space_problems

@@ -19,9 +19,9 @@ from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.statuses import CoordinationMode
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.faults.spec.resolved import Pod, ResolvedFault, ResolvedStep
 from raftchaos.node.agent.agent import Agent
 from raftchaos.node.agent.halts import LocalHalts

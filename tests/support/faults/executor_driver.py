@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raftchaos.common.errors import ProxyUnavailable
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Fault, Host
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.fakes.fake_clock import FakeClock

@@ -10,10 +10,10 @@ from typing import Any
 
 from raftchaos.common.errors import RevertFailed
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext, TargetGone
 from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
+from raftchaos.faults.runtime.factory import build_fault
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 NODE = NodeContext("here", ())

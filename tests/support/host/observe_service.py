@@ -11,9 +11,9 @@ from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.faults.observation.instances import InstanceFinder, Observation
 from raftchaos.faults.observation.observer import ObservationResult, ServiceObserver
-from raftchaos.faults.selection.model import Selection
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import ResolvedStep
+from raftchaos.faults.traffic import Selection
 
 
 def print_result(result: ObservationResult) -> None:

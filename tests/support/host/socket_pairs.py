@@ -11,8 +11,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
-from raftchaos.faults.network import netns
-from raftchaos.faults.network.sock_diag import Connection, Endpoint
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.netstack.sock_diag import Connection, Endpoint
 from tests.support.host.network_namespaces import TwoHosts
 
 T = TypeVar("T")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import psutil
 
-from raftchaos.faults.stress import process_tree
+from raftchaos.faults.machine import process_tree
 from tests.support.host.fault_driver import FaultDriver
 
 MEBIBYTE = 1024 * 1024

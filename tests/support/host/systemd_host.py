@@ -18,7 +18,7 @@ from typing import Final
 
 import psutil
 
-from raftchaos.faults.stress import cgroups
+from raftchaos.faults.machine import cgroups
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.processes.shell import Shell

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from tests.support.real_kubernetes.control_plane import program
 
 Json = dict[str, Any]

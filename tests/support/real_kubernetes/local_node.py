@@ -18,7 +18,7 @@ from typing import Final
 
 import psutil
 
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.control_plane import NODE_ADDRESS, ControlPlane, program
 from tests.support.real_kubernetes.images import BUSYBOX_IMAGE

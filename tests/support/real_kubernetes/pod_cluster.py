@@ -25,9 +25,9 @@ from typing import Final
 import yaml
 
 from raftchaos._version import VERSION
-from raftchaos.faults.network import netns
-from raftchaos.faults.process.pods import pod_pids
-from raftchaos.faults.process.procfs import oldest_pid
+from raftchaos.faults.machine.pods import pod_pids
+from raftchaos.faults.machine.procfs import oldest_pid
+from raftchaos.faults.netstack import netns
 from raftchaos.faults.spec.resolved import Pod
 from tests.support.real_kubernetes import images
 from tests.support.real_kubernetes.api_server import DEPLOY, ROOT

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from tests.support.processes.cluster_driver import ApiError, wait_until
 from tests.support.real_kubernetes.images import RAFTCHAOS_IMAGE

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
 from tests.support.host.disk_writer import DiskWriter
 from tests.support.requirements import require
 

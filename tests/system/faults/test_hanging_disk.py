@@ -22,8 +22,8 @@ from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.faults.journal.offline_revert import revert_all
 from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.machine.pid_watch import process_start_time, read_stat
 from raftchaos.faults.reaper.main import boot_clock
-from raftchaos.faults.reaper.pid_watch import process_start_time, read_stat
 from raftchaos.node.data_directory import DataDirectory
 
 pytestmark = pytest.mark.root

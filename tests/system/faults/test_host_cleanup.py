@@ -17,7 +17,7 @@ import psutil
 import pytest
 
 from raftchaos.common import limits
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
 from tests.support.processes.peer_failures import (
     HELPER_MODULES,

@@ -12,7 +12,7 @@ import pytest
 
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.http_observer import MAX_CONNECTIONS_PER_SERVER, _ResponseSocket
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from tests.support.requirements import require_programs
 
 pytestmark = pytest.mark.root

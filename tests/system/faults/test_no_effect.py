@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.control.supervisor import ProxySupervisor

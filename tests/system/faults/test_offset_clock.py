@@ -11,8 +11,8 @@ import pytest
 
 from raftchaos.common.errors import InjectionFailed, Refused
 from raftchaos.faults.base import TargetGone
-from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.stress import process_tree
+from raftchaos.faults.machine import process_tree
+from raftchaos.faults.requirements import capabilities
 from tests.support.host.fault_driver import FaultDriver, boot_time
 from tests.support.requirements import require
 

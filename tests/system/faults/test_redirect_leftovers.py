@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 import pytest
 
 from raftchaos.common.identity.certificates import create_server_certificate
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from tests.applications.installation import install_server
 from tests.support.host.simulated_hosts import Host, simulated_hosts
 from tests.support.processes.cluster_driver import wait_until

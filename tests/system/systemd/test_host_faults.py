@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 import pytest
 
 from raftchaos.faults.catalog import HOST_FAULTS
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.spec.registry import FAULTS
 from tests.support.host.systemd_host import NODE, PLUGINS, REMOTE_ADDRESS, SystemdHost, systemd_host
 from tests.support.paths import REPOSITORY_ROOT

@@ -6,8 +6,8 @@ import contextlib
 
 import pytest
 
-from raftchaos.faults.network import nftables
-from raftchaos.faults.network.ruleset import TABLE_PREFIX, PacketMatch, RuleSpec, drop_action, render_rules
+from raftchaos.faults.netstack import nftables
+from raftchaos.faults.rules.ruleset import TABLE_PREFIX, PacketMatch, RuleSpec, drop_action, render_rules
 from tests.system.torture.network import Network, inside, run
 from tests.system.torture.traffic import rules_in_force
 

@@ -10,8 +10,8 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from raftchaos.faults.network import nftables
-from raftchaos.faults.network.ruleset import TABLE_PREFIX
+from raftchaos.faults.netstack import nftables
+from raftchaos.faults.rules.ruleset import TABLE_PREFIX
 from tests.system.torture import network
 from tests.system.torture.history import PROCESSES, RULES, History, Sample, Sighting, now
 from tests.system.torture.machines import PROXIES, UPSTREAM_PORT, Machine

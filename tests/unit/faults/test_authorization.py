@@ -22,16 +22,16 @@ from raftchaos.common.schema.base import SpecModel, document_fields
 from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.common.schema.secrets import SECRET_URL
 from raftchaos.experiments.resolved import HookAt, ResolvedHook
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Host, NodeContext
 from raftchaos.faults.catalog.cpu_load import CpuLoadParameters
 from raftchaos.faults.catalog.dns_failure import DnsFailureParameters
-from raftchaos.faults.kubernetes import authorization
+from raftchaos.faults.kubernetes import authorization, blast_radius
+from raftchaos.faults.machine import pods
 from raftchaos.faults.parameters.network_parameters import NetworkParameters
 from raftchaos.faults.parameters.process_selector import ProcessSelection
-from raftchaos.faults.process import pods
-from raftchaos.faults.runtime import blast_radius, targets
+from raftchaos.faults.runtime import targets
 from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import Pod, ResolvedFault, ResolvedStep
 from raftchaos.faults.spec.traffic_access import TrafficAccess

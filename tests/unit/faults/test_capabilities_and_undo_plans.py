@@ -11,16 +11,16 @@ import pytest
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.errors import NotFound, Refused, RevertFailed, UsageError
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.journal import plan as journal_plan
 from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.runtime.capabilities import REQUIREMENTS, Finding, Requirement
+from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.requirements.capabilities import REQUIREMENTS, Finding, Requirement
+from raftchaos.faults.requirements.trials import InconclusiveTrialError
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.faults.runtime.trials import InconclusiveTrialError
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_data_plane import FakeDataPlane

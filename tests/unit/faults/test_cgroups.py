@@ -11,8 +11,10 @@ import pytest
 from raftchaos.common.errors import Refused
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.base import Host, NodeContext
+from raftchaos.faults.machine import cgroups
 from raftchaos.faults.spec.safeguards import SELF_HARM
-from raftchaos.faults.stress import cgroups, cpu_load, disk_fill, headroom
+from raftchaos.faults.stress import cpu_load, disk_fill, headroom
+from raftchaos.faults.stress.stressors.disk_space import DiskSpaceStressor
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 MEBI = 1024 * 1024
@@ -121,7 +123,7 @@ def test_the_peers_own_disk_keeps_its_reserve_even_if_a_full_disk_is_requested(t
     fault = disk_fill.make(Host(FakeDataPlane(SystemClock()), tmp_path))
     parameters = fault.decode({"path": str(tmp_path), "full": True})
     (target,) = fault.resolve(parameters, NodeContext("here", (), (SELF_HARM,)))
-    assert fault.stressor_name(parameters, target) == "disk_fill"
+    assert fault.stressor_class(parameters, target) is DiskSpaceStressor
     stressor_parameters = fault.stressor_parameters(parameters, target, ["filler"])
     assert (stressor_parameters["floor"], stressor_parameters["maintains_floor"]) == (128 * MEBI, True)
 

@@ -16,11 +16,11 @@ import psutil
 import pytest
 
 from raftchaos.common import limits
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.faults.runtime.monitor import FaultMonitor
 from raftchaos.faults.spec.resolved import Pod, ResolvedFault, ResolvedStep
 from tests.support.fakes.fake_clock import FakeClock

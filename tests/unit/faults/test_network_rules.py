@@ -11,9 +11,9 @@ import pytest
 
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
-from raftchaos.faults.network import host_resolver, netns, self_isolation_check, tc
-from raftchaos.faults.network.host_resolver import resolve_names_blocking
-from raftchaos.faults.network.ruleset import (
+from raftchaos.faults.netstack import netns, tc
+from raftchaos.faults.network import self_isolation_check
+from raftchaos.faults.rules.ruleset import (
     PacketAction,
     PacketMatch,
     RuleSpec,
@@ -30,6 +30,8 @@ from raftchaos.faults.network.ruleset import (
     render_rules,
     table_name,
 )
+from raftchaos.faults.selection import host_resolver
+from raftchaos.faults.selection.host_resolver import resolve_names_blocking
 
 EPHEMERAL = (32_768, 60_999)
 CLUSTER = [(ipaddress.ip_address("192.0.2.7"), 7480), (ipaddress.ip_address("2001:db8::7"), 7481)]
@@ -262,7 +264,7 @@ def test_a_hanging_name_lookup_times_out(monkeypatch: pytest.MonkeyPatch) -> Non
     release = threading.Event()
     lookups = []
     monkeypatch.setattr(socket, "getaddrinfo", lambda *name, **_: lookups.append(name) or (release.wait(30) and []))
-    monkeypatch.setattr("raftchaos.faults.network.host_resolver.HOST_LOOKUP_TIMEOUT", 0.05)
+    monkeypatch.setattr("raftchaos.faults.selection.host_resolver.HOST_LOOKUP_TIMEOUT", 0.05)
     try:
         with pytest.raises(NotFound, match=r"db\.test cannot be resolved: the lookup timed out"):
             resolve_names_blocking(["db.test"] * 60)

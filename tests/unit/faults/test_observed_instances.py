@@ -13,13 +13,13 @@ from raftchaos.common.identity.access_review import ACCESS_REVIEWS_PATH
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.network.kubernetes import CONSENT_ANNOTATION, Json, Kubernetes
 from raftchaos.common.network.tcp_address import TcpAddress
-from raftchaos.faults.network.netns import NetNamespace
+from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.observation.instances import Authorizer, InstanceFinder, Observation, kubernetes_authorizer
 from raftchaos.faults.observation.observer import InstanceObserver
 from raftchaos.faults.results.inventory import LocalNamespace, LocalService, NodeInventory, ServiceKind, ServiceListener
 from raftchaos.faults.selection import resolver
-from raftchaos.faults.selection.model import Selection, SocketOwner
 from raftchaos.faults.spec.resolved import Pod, ResolvedStep
+from raftchaos.faults.traffic import Selection, SocketOwner
 
 STEP = ResolvedStep("down", "packet_reject", (), 30.0)
 WEB = Observation(Selection("web"), STEP)
@@ -46,7 +46,7 @@ class Node:
 @pytest.fixture(autouse=True)
 def _invented_namespaces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resolver, "namespace_of", lambda service: NetNamespace(service.namespace, "none"))
-    monkeypatch.setattr("raftchaos.faults.network.netns.namespace_of_process", lambda _: NetNamespace(1, "none"))
+    monkeypatch.setattr("raftchaos.faults.netstack.netns.namespace_of_process", lambda _: NetNamespace(1, "none"))
 
 
 def pod(number: int, namespace: str = "shop") -> LocalService:

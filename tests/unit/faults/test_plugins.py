@@ -16,14 +16,16 @@ import pytest
 
 from raftchaos.common.errors import InjectionFailed, NotFound, RaftchaosError, Refused
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.faults import PLUGIN_MODULES, build_fault
 from raftchaos.faults.base import Fault, Host, NodeContext
 from raftchaos.faults.catalog.custom import CustomParameters
+from raftchaos.faults.journal.plugin_steps import ENTRY_POINT_GROUP
 from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.machine import process_tree
 from raftchaos.faults.plugins import executables, packages
+from raftchaos.faults.plugins.packages import PLUGIN_MODULES
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.faults.runtime.injection import Injection, build_undo_plan
 from raftchaos.faults.spec.registry import FAULTS
-from raftchaos.faults.stress import process_tree
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
 
@@ -208,12 +210,12 @@ def install(folder: Path, *names: str) -> None:
     info.mkdir()
     (info / "METADATA").write_text("Metadata-Version: 2.1\nName: raftchaos-flag-file\nVersion: 1.0\n")
     points = "\n".join(f"{name} = raftchaos_flag_file" for name in names)
-    (info / "entry_points.txt").write_text(f"[{packages.ENTRY_POINT_GROUP}]\n{points}\n")
+    (info / "entry_points.txt").write_text(f"[{ENTRY_POINT_GROUP}]\n{points}\n")
 
 
 def test_the_project_file_of_the_example_has_the_entry_point() -> None:
     text = (EXAMPLES / "python" / "pyproject.toml").read_text()
-    assert f'[project.entry-points."{packages.ENTRY_POINT_GROUP}"]\nflag_file = "raftchaos_flag_file"' in text
+    assert f'[project.entry-points."{ENTRY_POINT_GROUP}"]\nflag_file = "raftchaos_flag_file"' in text
 
 
 @pytest.fixture

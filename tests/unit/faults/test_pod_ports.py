@@ -16,11 +16,12 @@ from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes import inbound_redirect
 from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
-from raftchaos.faults.kubernetes.port_state import PodPort
-from raftchaos.faults.kubernetes.unredirected import UnredirectedConnections
-from raftchaos.faults.network import netns, sock_diag, target_resolver
-from raftchaos.faults.network.netns import CommandError, NetNamespace
+from raftchaos.faults.netstack import netns, sock_diag
+from raftchaos.faults.netstack.netns import CommandError, NetNamespace
 from raftchaos.faults.proxy_adapter.managed import build_proxy_fault
+from raftchaos.faults.redirect.port_state import PodPort
+from raftchaos.faults.redirect.unredirected import UnredirectedConnections
+from raftchaos.faults.selection import target_resolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.results.coverage import MissCause

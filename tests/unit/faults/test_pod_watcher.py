@@ -11,10 +11,10 @@ from raftchaos.common.errors import ApiServerFailed
 from raftchaos.common.network.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes
 from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.faults.base import Host
-from raftchaos.faults.kubernetes import pod_watcher
 from raftchaos.faults.kubernetes.pod_kill import make as pod_kill
-from raftchaos.faults.kubernetes.pod_watcher import PodWatcher, fetch_pod_health
+from raftchaos.faults.runtime import pod_watcher
 from raftchaos.faults.runtime.injection import Injection
+from raftchaos.faults.runtime.pod_watcher import PodWatcher, fetch_pod_health
 from raftchaos.faults.spec.resolved import Pod
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane

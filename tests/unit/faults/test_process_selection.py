@@ -21,10 +21,10 @@ from raftchaos.common.errors import InvalidDocument, NotFound, Refused
 from raftchaos.common.network import container_engine
 from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.faults.catalog.process_kill import ProcessKillParameters
-from raftchaos.faults.process import containers, pods, selector
-from raftchaos.faults.process.containers import belongs_to_container, container_ids
-from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, listening_inodes, read_process
-from raftchaos.faults.process.systemd import is_in_cgroup
+from raftchaos.faults.machine import containers, pods, selector
+from raftchaos.faults.machine.containers import belongs_to_container, container_ids
+from raftchaos.faults.machine.procfs import ProcessHandle, ProcessStatus, listening_inodes, read_process
+from raftchaos.faults.machine.systemd import is_in_cgroup
 from raftchaos.faults.process.undo import resume
 from raftchaos.faults.spec.registry import FAULTS
 

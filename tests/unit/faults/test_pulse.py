@@ -19,13 +19,12 @@ from raftchaos.common.errors import InjectionFailed, Refused
 from raftchaos.common.schema.fault_type import Every, FaultParameters, OneShotParameters, Parameters, Pulse
 from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.faults.base import EndedInjections, Host, NodeContext
+from raftchaos.faults.base import EndedInjections, Host, NodeContext, undo_parameters
 from raftchaos.faults.catalog.custom import CustomParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.faults.runtime.injection import undo_parameters
 from raftchaos.faults.runtime.pulse import beats
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.faults.spec.traffic_access import TrafficAccess

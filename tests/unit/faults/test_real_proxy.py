@@ -17,13 +17,13 @@ from raftchaos.common.errors import Refused
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.journal.offline_revert import OfflineRevertResult, revert_all
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.faults.network import sock_diag
+from raftchaos.faults.netstack import sock_diag
 from raftchaos.faults.proxy_adapter import bypass
 from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.node.proxies.proxy_manager import ProxyManager

@@ -21,8 +21,8 @@ import pytest
 from raftchaos.common import limits
 from raftchaos.common.records import wire
 from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.machine.pid_watch import WatchedProcess, process_start_time
 from raftchaos.faults.reaper.main import EXIT_ALREADY_RUNNING, boot_clock
-from raftchaos.faults.reaper.pid_watch import WatchedProcess, process_start_time
 from tests.support.fakes.fake_proxy_process import FakeProxyProcess
 
 RUN = "t/1/0/a/1"

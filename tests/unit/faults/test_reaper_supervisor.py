@@ -16,8 +16,8 @@ import pytest
 
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.machine.pid_watch import process_start_time
 from raftchaos.faults.reaper.main import read_pid_file
-from raftchaos.faults.reaper.pid_watch import process_start_time
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor, is_reaper_running, reaper_command, reaper_lock_path
 from tests.support.fakes.fake_proxy_process import FakeProxyProcess
 from tests.support.waiting import until

@@ -10,7 +10,7 @@ import pytest
 
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.network.tcp_address import TcpAddress
-from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.results.inventory import (
     AddressTranslation,
     LocalNamespace,

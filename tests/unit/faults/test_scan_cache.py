@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftchaos.faults.process import scan_cache
+from raftchaos.faults.machine import scan_cache
 from tests.support.waiting import until
 
 CALLERS = 20

@@ -17,8 +17,8 @@ from raftchaos.common.network.address import parse_address
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import parse_submission
-from raftchaos.faults.network import netns, target_resolver
-from raftchaos.faults.network.sock_diag import Endpoint
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.redirect.plan import plan_redirects
 from raftchaos.faults.results.inventory import (
     AddressTranslation,
@@ -31,12 +31,13 @@ from raftchaos.faults.results.inventory import (
     name_checksum,
 )
 from raftchaos.faults.selection import resolver as resolver_module
+from raftchaos.faults.selection import target_resolver
 from raftchaos.faults.selection.clients import exclusive_owner
 from raftchaos.faults.selection.destinations import dependency_endpoints
 from raftchaos.faults.selection.lookup import OtherNodes, find_instances, unknown_name
-from raftchaos.faults.selection.model import Cgroup, Selection, SocketOwner
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
+from raftchaos.faults.traffic import Cgroup, Selection, SocketOwner
 from raftchaos.node.services.service_lookup import with_service_nodes
 
 HOST = 1

@@ -12,7 +12,8 @@ import pytest
 from raftchaos.common.errors import RevertFailed
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.base import Host
-from raftchaos.faults.stress import cgroups, process_tree, progress_file, undo
+from raftchaos.faults.machine import cgroups, process_tree
+from raftchaos.faults.stress import progress_file, undo
 from raftchaos.faults.stress.disk_throttle import DiskThrottle, _CgroupDisk, contains_cgroup, unified_cgroup_path
 from raftchaos.faults.stress.file_descriptors import limit_leaving_free
 from raftchaos.faults.stress.progress_file import ProgressWriter, StressorProgress

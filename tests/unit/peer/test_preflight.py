@@ -10,8 +10,8 @@ import pytest
 
 from raftchaos.common import limits
 from raftchaos.common.network.address import format_address
-from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.runtime.capabilities import REQUIREMENTS, Finding
+from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.requirements.capabilities import REQUIREMENTS, Finding
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.node.config import PeerSettings
 from raftchaos.peer.local import preflight

@@ -19,7 +19,7 @@ from raftchaos.faults.journal import mirror
 from raftchaos.faults.journal.offline_revert import revert_all
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.faults.process.procfs import read_process
+from raftchaos.faults.machine.procfs import read_process
 from raftchaos.faults.reaper.supervisor import reaper_command
 from raftchaos.node.data_directory import DataDirectory
 

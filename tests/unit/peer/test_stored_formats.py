@@ -30,7 +30,7 @@ from raftchaos.common.records.formats import Format
 from raftchaos.common.records.migrations import MIGRATIONS, Migration
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.journal.offline_revert import revert_all
-from raftchaos.faults.process.procfs import ProcessStatus, read_process
+from raftchaos.faults.machine.procfs import ProcessStatus, read_process
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.node.config import peer_settings
 from raftchaos.node.data_directory import DataDirectory

@@ -13,17 +13,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Mapping
-from typing import Any, Final, Protocol
-
-STRESSORS: Final = {
-    "clock_offset": "raftchaos.faults.stress.stressors.faketime:FaketimeStressor",
-    "cpu_load": "raftchaos.faults.stress.stressors.cpu:CpuStressor",
-    "memory_pressure": "raftchaos.faults.stress.stressors.memory:MemoryStressor",
-    "disk_fill": "raftchaos.faults.stress.stressors.disk_space:DiskSpaceStressor",
-    "full_disk": "raftchaos.faults.stress.stressors.full_disk:FullDiskStressor",
-    "disk_io_load": "raftchaos.faults.stress.stressors.disk_io:DiskIoStressor",
-    "file_descriptors": "raftchaos.faults.stress.stressors.descriptors:DescriptorStressor",
-}
+from typing import Any, Protocol
 
 
 class StressorError(Exception):
@@ -50,8 +40,8 @@ class Stressor(Protocol):
         ...
 
 
-def make_stressor(name: str, parameters: Mapping[str, Any]) -> Stressor:
-    """Import and create a stressor. Most are named after their fault type."""
-    module, _, class_name = STRESSORS[name].partition(":")
+def make_stressor(reference: str, parameters: Mapping[str, Any]) -> Stressor:
+    """Import and create the stressor whose class is given as `module:class`."""
+    module, _, class_name = reference.partition(":")
     stressor: Stressor = getattr(importlib.import_module(module), class_name)(parameters)
     return stressor

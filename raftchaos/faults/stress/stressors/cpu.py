@@ -10,7 +10,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, Final
 
-from raftchaos.faults.stress import process_tree
+from raftchaos.faults.machine import process_tree
 from raftchaos.faults.stress.stressors.workers import SubprocessStressor
 
 _DUTY_CYCLE_SECONDS: Final = 0.05

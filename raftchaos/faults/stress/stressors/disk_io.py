@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from raftchaos.common import limits
-from raftchaos.faults.stress import process_tree
+from raftchaos.faults.machine import process_tree
 from raftchaos.faults.stress.stressors.target_folder import TargetFolder
 from raftchaos.faults.stress.stressors.workers import SubprocessStressor
 

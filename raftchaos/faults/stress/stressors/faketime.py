@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.common.subprocesses import spawn
-from raftchaos.faults.stress import process_tree
+from raftchaos.faults.machine import process_tree
 from raftchaos.faults.stress.stressors import StressorError
 from raftchaos.faults.stress.stressors.workers import die_with_parent
 
@@ -135,7 +135,8 @@ class FaketimeStressor:
     def _environment(self) -> dict[str, str]:
         """Return the environment variables that load and configure libfaketime.
 
-        Monotonic clocks are not shifted, because timed waits might then never end.
+        Monotonic clocks are not shifted, because timed waits might then never end. The price is that with
+        libfaketime 0.9.10 and a clock that is ahead, `time.sleep` of Python 3.11 fails with EINVAL.
         """
         return {
             "LD_PRELOAD": self._library,

@@ -13,9 +13,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftchaos.faults.network import netns
-from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.stress import process_tree
+from raftchaos.faults.machine import process_tree
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.requirements import capabilities
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.host.network_observations import SERVER_IPV4, FaultFactory, connects, measure_network

@@ -13,7 +13,7 @@ import pytest
 
 from raftchaos.common.errors import Refused
 from raftchaos.faults.base import NodeContext
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from raftchaos.faults.spec.verdict_traffic import Destination, VerdictTraffic
 from tests.support.host.fault_driver import NODE, FaultDriver
 from tests.support.host.network_namespaces import PORT, TwoHosts

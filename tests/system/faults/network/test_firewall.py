@@ -19,13 +19,13 @@ import pytest
 
 from raftchaos.common.errors import Refused
 from raftchaos.common.system import syscalls
-from raftchaos.faults.network import netns, nftables
-from raftchaos.faults.network.rule_names import NftScriptBuilder
+from raftchaos.faults.machine import cgroups
+from raftchaos.faults.netstack import netns, nftables
+from raftchaos.faults.netstack.rule_names import NftScriptBuilder
 from raftchaos.faults.redirect.cgroup_firewalls import CgroupFirewall
 from raftchaos.faults.redirect.firewall import check_firewall, inspect_firewall
 from raftchaos.faults.redirect.firewall_rules import SocketProperty, SocketRule
-from raftchaos.faults.selection.model import Client
-from raftchaos.faults.stress import cgroups
+from raftchaos.faults.traffic import Client
 from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.requirements import require, require_programs
 
@@ -80,7 +80,7 @@ import sys
 from raftchaos.common.errors import Refused
 from raftchaos.faults.network import netns
 from raftchaos.faults.redirect.firewall import check_firewall
-from raftchaos.faults.selection.model import Client
+from raftchaos.faults.traffic import Client
 try:
     check_firewall(Client(netns.own_namespace(), pids=frozenset(map(int, sys.argv[1:])) or None))
 except Refused as refusal:

@@ -11,8 +11,8 @@ import pytest
 
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.faults.base import NodeContext
-from raftchaos.faults.network import netns
-from raftchaos.faults.process import pods
+from raftchaos.faults.machine import pods
+from raftchaos.faults.netstack import netns
 from raftchaos.faults.spec.resolved import Pod
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement

@@ -16,11 +16,12 @@ import pytest
 from raftchaos.common.system.threads import Batcher
 from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
-from raftchaos.faults.network import netlink, netns, nftables, ruleset
-from raftchaos.faults.network.netlink import NetlinkMessage
-from raftchaos.faults.network.netns import CommandError
-from raftchaos.faults.network.nftables import install_rules
-from raftchaos.faults.network.ruleset import PacketMatch, RuleSpec, drop_action
+from raftchaos.faults.netstack import netlink, netns, nftables
+from raftchaos.faults.netstack.netlink import NetlinkMessage
+from raftchaos.faults.netstack.netns import CommandError
+from raftchaos.faults.netstack.nftables import install_rules
+from raftchaos.faults.rules import ruleset
+from raftchaos.faults.rules.ruleset import PacketMatch, RuleSpec, drop_action
 from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.host.network_observations import SERVER_IPV4, FaultFactory, measure_network
 

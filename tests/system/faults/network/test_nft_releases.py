@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from raftchaos.capture.compose import sidecar
-from raftchaos.faults.network import netns, nftables, tun
-from raftchaos.faults.runtime import sample_rules
-from raftchaos.faults.selection.model import Cgroup, SocketOwner
+from raftchaos.faults.netstack import netns, nftables, tun
+from raftchaos.faults.requirements import sample_rules
+from raftchaos.faults.traffic import Cgroup, SocketOwner
 from tests.support.host.debian_releases import unpack_programs
 from tests.support.requirements import find_program
 

@@ -11,7 +11,7 @@ from typing import Final
 
 import pytest
 
-from raftchaos.faults.network import stray_syn
+from raftchaos.faults.netstack import stray_syn
 from tests.support.host.network_namespaces import TwoHosts
 from tests.support.host.network_observations import FaultFactory
 from tests.support.host.socket_pairs import SERVER_PORT, SocketPair, SocketPairs, is_silent, is_working, wait_for_error

@@ -27,10 +27,11 @@ from raftchaos.cli.commands import proxy as command
 from raftchaos.common.errors import Refused
 from raftchaos.common.identity.certificates import create_server_certificate
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.network import host_resolver, netns, target_resolver
+from raftchaos.faults.netstack import netns
 from raftchaos.faults.redirect import plan as redirect_plan
+from raftchaos.faults.runtime.factory import build_fault
+from raftchaos.faults.selection import host_resolver, target_resolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause

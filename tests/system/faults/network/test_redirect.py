@@ -31,11 +31,12 @@ from raftchaos.common.errors import InjectionFailed, Refused
 from raftchaos.common.identity.certificates import create_server_certificate
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.common.system.users import User, create_tcp_socket_as
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
-from raftchaos.faults.network import host_resolver, netns, sock_diag, target_resolver
+from raftchaos.faults.netstack import netns, sock_diag
 from raftchaos.faults.redirect import tables
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.runtime.factory import build_fault
+from raftchaos.faults.selection import host_resolver, target_resolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.proxy.control.supervisor import ProxySupervisor

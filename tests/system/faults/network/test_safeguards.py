@@ -24,18 +24,19 @@ from raftchaos.common.identity.certificates import create_server_certificate
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.experiments.validation.loader import parse_submission
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.discovery.inventory import read_inventory
-from raftchaos.faults.network import netns, target_resolver
-from raftchaos.faults.network.netns import NetNamespace
+from raftchaos.faults.machine import cgroups
+from raftchaos.faults.netstack import netns
+from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.results.inventory import LocalNamespace, LocalService, NodeInventory, ServiceKind, ServiceListener
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.faults.runtime.injection import report_targets
 from raftchaos.faults.runtime.targets import DecodedFault, TargetResolver
+from raftchaos.faults.selection import target_resolver
 from raftchaos.faults.selection.lookup import DependencyQuery, OtherNodes
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
-from raftchaos.faults.stress import cgroups
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.host.network_namespaces import TwoHosts
 from tests.support.network_guard import LINK_LOCAL_ADDRESS

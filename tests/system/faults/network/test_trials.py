@@ -8,9 +8,9 @@ import sys
 import pytest
 
 from raftchaos.common.errors import Refused
-from raftchaos.faults.network import netns, sock_diag
-from raftchaos.faults.runtime import capabilities
-from raftchaos.faults.runtime.capabilities import Finding
+from raftchaos.faults.netstack import netns, sock_diag
+from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.requirements.capabilities import Finding
 from tests.support.requirements import find_program
 
 pytestmark = pytest.mark.root

@@ -113,7 +113,7 @@ except Refused as error:
 PID_WRAPAROUND_SCRIPT = """
 import subprocess, time
 from pathlib import Path
-from raftchaos.faults.process.procfs import oldest_pid
+from raftchaos.faults.machine.procfs import oldest_pid
 
 started = []
 for last in "500", "100":

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.faults.process import procfs
-from raftchaos.faults.process.scan_cache import SharedScan
+from raftchaos.faults.machine import procfs
+from raftchaos.faults.machine.scan_cache import SharedScan
 from tests.support.host.fault_driver import INJECTION_KEY
 from tests.support.host.stressor_processes import StressorFaultFactory, read_proc_file, stressor_process_tree
 from tests.support.waiting import until

@@ -17,7 +17,8 @@ import psutil
 import pytest
 
 from raftchaos.common.errors import InjectionFailed, Refused
-from raftchaos.faults.stress import cgroups, progress_file, undo
+from raftchaos.faults.machine import cgroups
+from raftchaos.faults.stress import progress_file, undo
 from raftchaos.faults.stress.stressors.cpu import CpuStressor
 from tests.support.host.fault_driver import INJECTION_KEY, FaultDriver
 from tests.support.host.stressor_processes import MEBIBYTE, StressorFaultFactory, read_proc_file, stressor_process_tree

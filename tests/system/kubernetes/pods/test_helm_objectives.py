@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.common.identity.certificates import create_server_certificate
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.kubectl import Json
 from tests.support.real_kubernetes.pod_cluster import PodCluster

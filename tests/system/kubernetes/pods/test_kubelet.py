@@ -9,7 +9,7 @@ from typing import Final
 
 import pytest
 
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from raftchaos.peer.local.local_peer import responds_ok
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.control_plane import program

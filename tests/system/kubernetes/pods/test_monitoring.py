@@ -15,7 +15,7 @@ import yaml
 
 from grafana.source import kubernetes
 from grafana.source.__main__ import FOLDER
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from tests.support.dashboards import lint
 from tests.support.kubernetes_experiments import apply_partition
 from tests.support.processes.cluster_driver import wait_until

@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from tests.support.analytics.resources import find_resource, wait_for_value
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.images import BUSYBOX_IMAGE

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from raftchaos.peer.local.local_peer import responds_ok
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.images import RAFTCHAOS_IMAGE

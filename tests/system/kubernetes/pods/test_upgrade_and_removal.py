@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from tests.support.kubernetes_experiments import apply_partition, run_experiment, task_ids
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.images import RAFTCHAOS_IMAGE, UPGRADED_IMAGE

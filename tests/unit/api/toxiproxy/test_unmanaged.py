@@ -18,11 +18,11 @@ from raftchaos.api.toxiproxy.interface import RequestedFault
 from raftchaos.api.toxiproxy.toxics import MAX_TOXIC_NAME_LENGTH
 from raftchaos.api.toxiproxy.unmanaged import TOXIPROXY_LEASE, UnmanagedFaults
 from raftchaos.common.errors import FaultRefused, Halted, ProxyUnavailable, RaftchaosError, Refused
-from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.faults.reaper.pid_watch import process_start_time
+from raftchaos.faults.machine.pid_watch import process_start_time
 from raftchaos.faults.runtime.executor import FaultExecutor
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, ProxySpec
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 import pytest
 
 from raftchaos.faults.discovery.unix_sockets import paths_held_by, read_socket_paths
-from raftchaos.faults.network.netns import own_namespace
+from raftchaos.faults.netstack.netns import own_namespace
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="discovery needs Linux")
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.faults.observation.instances import Observation
-from raftchaos.faults.selection.model import Selection
+from raftchaos.faults.traffic import Selection
 from raftchaos.node.agent.service_baselines import MAX_PAUSE_MS, ServiceBaselines, WatchingProbe
 from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS, ServiceActivity
 from tests.support.core.state_machine_driver import step

@@ -1,0 +1,72 @@
+"""Find the processes of a systemd unit, and restart it, with `systemctl`."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.hints import InspectWith
+from raftchaos.common.subprocesses import spawn
+from raftchaos.faults.machine.containers import read_cgroup_file
+from raftchaos.faults.machine.procfs import ProcessStatus, iter_processes
+
+_SYSTEMCTL_TIMEOUT_SECONDS: Final = 5.0
+_PROPERTIES: Final = ("LoadState", "ControlGroup")
+
+
+def unit_processes(unit: str, own_pids: Collection[int]) -> list[ProcessStatus]:
+    """Return the current processes of a unit, or an empty list if the unit is not running.
+
+    Args:
+        own_pids: The processes of this peer.
+
+    Raises:
+        NotFound: systemd does not know the unit.
+        Refused: The unit contains this peer or the machine's init process, or systemd does not answer.
+    """
+    properties = _unit_properties(unit)
+    if properties.get("LoadState") != "loaded":
+        raise NotFound(
+            f"systemd has no unit {unit} on this node (LoadState: {properties.get('LoadState') or 'unknown'})",
+            hint=InspectWith("systemctl list-units", "the node's units"),
+        )
+    cgroup = properties.get("ControlGroup", "")
+    members = [
+        proc for proc in iter_processes() if cgroup.strip("/") and is_in_cgroup(read_cgroup_file(proc.pid), cgroup)
+    ]
+    if any(proc.pid in own_pids for proc in members):
+        raise Refused(f"this peer itself runs in {unit}", hint="a peer never restarts itself")
+    if any(proc.pid == 1 for proc in members):
+        raise Refused(f"the machine's init process runs in {unit}", hint="raftchaos never targets the init process")
+    return members
+
+
+def restart_command(units: Sequence[str]) -> list[str]:
+    """Return the command that restarts units. It never starts a stopped one, and systemd finishes it in any case."""
+    return ["systemctl", "try-restart", "--", *units]
+
+
+def is_in_cgroup(cgroup_text: str | None, cgroup: str) -> bool:
+    """Return whether a process is in `cgroup` or in one of that cgroup's descendants.
+
+    `cgroup_text` is the contents of /proc/PID/cgroup, or None if the process is gone.
+    """
+    if cgroup_text is None:
+        return False
+    paths = (line.split(":", 2)[-1] for line in cgroup_text.splitlines())
+    return any(path == cgroup or path.startswith(f"{cgroup}/") for path in paths)
+
+
+def _unit_properties(unit: str) -> dict[str, str]:
+    command = ["systemctl", "show", f"--property={','.join(_PROPERTIES)}", "--", unit]
+    try:
+        completed = spawn.run(command, timeout=_SYSTEMCTL_TIMEOUT_SECONDS)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise Refused(f"systemd did not respond to a query about {unit}: {error}") from None
+    if completed.returncode != 0:
+        raise Refused(
+            f"systemd returned no information about {unit}: {completed.stderr.strip() or completed.returncode}"
+        )
+    return dict(line.split("=", 1) for line in completed.stdout.splitlines() if "=" in line)
