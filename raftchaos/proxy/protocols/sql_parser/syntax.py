@@ -49,7 +49,11 @@ _UNSUPPORTED_MODIFIERS: Final = re.compile(
     r"|\A(?P<copy>copy\b.*?\bfrom\s+stdin)\b.*",
     re.IGNORECASE | re.DOTALL,
 )
-"""Words that sqlglot does not accept, and that change no fact. It also lacks REPLACE, whose syntax is INSERT's."""
+"""Words that sqlglot does not accept, and that change no fact. It also lacks REPLACE, whose syntax is INSERT's.
+
+sqlglot 30.30 takes the modifiers of MySQL's UPDATE and DELETE for tables, without an error or a warning: it reports
+that `UPDATE LOW_PRIORITY orders` changes the table LOW_PRIORITY.
+"""
 
 
 def parse_shape(shape: str, *, mysql: bool) -> exp.Expr | None:
