@@ -22,8 +22,9 @@ import msgspec
 from msgspec import inspect
 
 from raftchaos.analytics.analyst.protocol import Observation
+from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.recording.gauges import RecordedFileSystem
-from raftchaos.analytics.recording.store import ChaosAnalytics, KnownFault
+from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.cluster.state.cluster_state import HaltRecord
 from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.cluster.state_machine import commands, snapshot

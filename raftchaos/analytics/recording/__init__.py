@@ -7,7 +7,8 @@ bucket holds event counts, latency histograms and *gauges* (averaged measurement
 Events are counted by *dimension*, such as endpoint or status. A *name* is one value of a dimension, such as a
 particular endpoint. Each name has two counters, called *columns*: one for its events and one for its errors.
 
-- `store` has `ChaosAnalytics`, the public interface. Start reading there.
+- `store` has `ChaosAnalytics`, the public interface, with its queries. Start reading there.
+- `recorder` has its methods that write, and `tables` the data that both work on.
 - `events` validates incoming events, and `ingest` converts them into increments of columns and histograms.
 - `buckets` implements the rings, and `columns` assigns the columns to names.
 - `cardinality` bounds the number of names, and chooses the endpoints that get their own histograms.

@@ -17,6 +17,7 @@ from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.events import ChaosEvent
 from raftchaos.analytics.recording.host_metrics import HostSampler, memory_percent
 from raftchaos.analytics.recording.store import ChaosAnalytics
+from raftchaos.analytics.recording.tables import Tables
 from raftchaos.analytics.results.recorded_metrics import RECORDING_FILE_NAME
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
@@ -364,3 +365,27 @@ def test_sampled_events_are_kept_and_unsampled_ones_are_counted() -> None:
     assert analytics.recent[-1].endpoint == "/a"
     assert analytics.dropped["unsampled"] == 99
     assert analytics.counts(T0, T0 + 1, 1)["node"] == {"n1": 100}
+
+
+_PROPERTIES = [name for name, member in vars(ChaosAnalytics).items() if isinstance(member, property)]
+
+
+@pytest.mark.parametrize("name", _PROPERTIES)
+def test_every_property_counts_the_buffered_events(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    counted: list[ChaosEvent] = []
+    monkeypatch.setattr(Tables, "add_events", lambda _, events: counted.extend(events))
+    analytics = ChaosAnalytics()
+    analytics.record_event("request", at=1000)
+    analytics.record_reading(1000, cpu_percent=5)
+    assert not counted
+    getattr(analytics, name)
+    assert [event.at for event in counted] == [1000]
+
+
+def test_a_bucket_is_attributed_to_a_node_without_being_changed() -> None:
+    bucket = TrafficBucket(at=6000, counts={"type": {"request": (3, 1)}})
+    analytics = ChaosAnalytics()
+    analytics.record_bucket(bucket, "a")
+    analytics.record_bucket(bucket, "b")
+    assert bucket.counts == {"type": {"request": (3, 1)}}
+    assert analytics.counts(6000, 6060)["node"] == {"a": 3, "b": 3}
