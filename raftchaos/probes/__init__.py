@@ -1,7 +1,7 @@
 """Probes and load generation, which run in sandboxed child processes of a peer.
 
-A *probe* is a repeated check of a service, such as an HTTP request. A *prober* is the object that runs one probe; there
-is a prober class for each probe type. The result of a check is passed, failed or *unknown*; an unknown result says
+A *probe* is a repeated check of a service, such as an HTTP request. A *prober* is the object that runs one probe.
+The result of a check is passed, failed or *unknown*; an unknown result says
 nothing about the service. A *load* sends requests at a constant rate. A *write audit* makes a load write numbered
 records, and reads them back after an experiment's faults have ended. This package only measures; the cluster's leader
 evaluates the results.
@@ -9,13 +9,18 @@ evaluates the results.
 The child processes parse untrusted responses, so their sandbox forbids them to open files or sockets. They request
 files and sockets from *helper* processes, through a remote procedure call client named the *broker*.
 
-- `catalog` declares the probe types, `spec` holds what is asked for, and `results` what came out. They do no I/O.
-- `probers` implements the probe types, except for HTTP.
-- `http` has that prober, and the logins, sequences and response checks that it shares with loads.
+Each folder imports only from those that follow it:
+
+- `__main__` is the entry point of a child process.
+- `load` sends loads, `jobs` follows the jobs of a queue, and `service` counts the packets of a watched service.
+- `runtime` runs the child processes and their helpers, and `write_audit` verifies the writes of a load.
+- `probers` performs the checks of the probe types.
 - `metrics` reads series from Prometheus, and finds out which period of time the value of a PromQL query describes.
-- `load` sends loads, `write_audit` verifies their writes, and `jobs` follows the jobs of a queue.
-- `service` counts the packets of a service that a `service` probe watches.
-- `runtime` runs the child processes and their helpers, and `__main__` is the entry point of a child.
+- `http` has the client, the logins, the sequences and the response checks that probes share with loads.
+- `access` defines what sandboxed code may reach.
+- `results` holds what came out. Like the next two, it does no I/O.
+- `spec` holds what is asked for.
+- `catalog` declares the probe types with their traits. A new type begins there.
 
 DESIGN.md gives the reasons for this design.
 """

@@ -30,7 +30,6 @@ from raftchaos.common.schema.json_paths import find_all
 from raftchaos.common.subprocesses import sandbox
 from raftchaos.common.system import logs, portability
 from raftchaos.probes.access.interface import ProbeAccess, ProbePolicy
-from raftchaos.probes.catalog import PROBES, probe_type
 from raftchaos.probes.load.runner import send_loads
 from raftchaos.probes.runtime.access import AssignedOperations, SandboxedAccess, UnsandboxedAccess
 from raftchaos.probes.runtime.broker import Broker, BrokeredEventLoop
@@ -128,8 +127,6 @@ def _preload_lazy_resources() -> None:
     time.localtime()
     ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     find_all('$[?search(@, "\\\\d")]', ["1"])
-    for name in PROBES:
-        probe_type(name)
     # Keep the garbage collector from touching these objects, so that the forked helpers can share their memory.
     gc.freeze()
 

@@ -17,7 +17,7 @@ from raftchaos.common.network import container_engine
 from raftchaos.common.system import logs
 from raftchaos.probes.http import sequence
 from raftchaos.probes.load import runner as load_runner
-from raftchaos.probes.probers import tcp
+from raftchaos.probes.probers import simple
 from raftchaos.probes.runtime import runner
 from raftchaos.proxy.control.process_handle import ProxyProcessHandle
 from tests.support.halves import Half, is_present
@@ -39,7 +39,7 @@ async def _controlled_loop() -> AsyncIterator[None]:
     # These modules compare their own measurements with the loop's timers.
     loop_time = SimpleNamespace(**vars(time) | {"monotonic": lambda: loop.time()})
     with pytest.MonkeyPatch.context() as patch:
-        for module in (fair_queue, load_runner, runner, sequence, tcp):
+        for module in (fair_queue, load_runner, runner, sequence, simple):
             patch.setattr(module, "time", loop_time)
         yield
 

@@ -7,9 +7,9 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from raftchaos.common.records.record import Count, Record
+from raftchaos.probes.catalog.base import EvidenceSource
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 
-_MONITORING_PROBES: Final = ("prometheus", "alert")
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 
@@ -36,7 +36,7 @@ def find_verdict_traffic(probes: Sequence[ResolvedProbe], loads: Sequence[Resolv
     monitoring: list[Destination] = []
     service: list[Destination] = []
     for probe in probes:
-        group = monitoring if probe.type in _MONITORING_PROBES else service
+        group = monitoring if probe.traits.source is EvidenceSource.MONITORING else service
         group.extend(_destinations(probe.parameters))
     for load in loads:
         service.extend(_destinations(load.parameters.to_document()))

@@ -1,19 +1,21 @@
 """The declarations of the probe types, which check whether a service is healthy (in its *steady state*).
 
-Each module is named after one probe type and defines three things:
+A probe type is a module that is named after it, and its name in `ProbeName` below. `tcp` is the one to copy. It has:
 
-- The *parameters* say what the probe checks, such as a URL.
-- The *expectation* (`expect` in documents) says which results count as good.
-- `PROBE`, a `ProbeType`, is the catalog entry that combines the parameters and the expectation with a summary and an
-  example.
+- The *parameters*, which say what the probe checks, such as an address.
+- The *expectation* (`expect` in documents), which says which results count as good.
+- The function `check`, which does its I/O through the `Network` that it is handed. It returns one of
+  `raftchaos.measurements.probe_failures`, which is imported with `lazy` because validation does not need it. A type
+  that needs more than a function has a module in `raftchaos.probes.probers` instead.
+- `PROBE`, a `ProbeType`, which combines these with the type's traits, a summary and an example.
 
 Most probes are *polled*: a node repeats the check and records each result. The exceptions are `traffic`, which
 evaluates the existing requests that pass through the proxies, and `service`, which watches a running service.
 
-`base` holds the value types and base classes that the probe types share. The ways in which a check can fail are in
-`raftchaos.measurements.probe_failures`.
+Two modules are no probe types. `base` holds `ProbeType`, and the value types and base classes that the types share.
+`http_requests` declares the requests and logins that the `http` probe shares with loads.
 
-This package only describes probes. `raftchaos.probes.runtime` runs them.
+Nothing here performs I/O. `raftchaos.probes.runtime` runs the probes.
 """
 
 from __future__ import annotations

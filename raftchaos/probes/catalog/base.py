@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from enum import Enum, auto
-from typing import Annotated, Any, Final, NamedTuple, get_args, get_origin
+from typing import Annotated, Any, Final, NamedTuple, Protocol, get_args, get_origin
 from urllib.parse import urlsplit
 
 from msgspec import Meta
@@ -22,6 +22,7 @@ from raftchaos.common.schema.safe_regex import validate_regex
 from raftchaos.common.schema.secrets import SECRET_OR_NAME, SECRET_URL
 from raftchaos.common.schema.values import HeaderValue, HttpToken
 from raftchaos.common.schema.violations import FieldConflict, InvalidValue, Violation
+lazy from raftchaos.measurements.probe_failures import ProbeFailure
 
 Share = Annotated[float, Meta(gt=0, lt=1)]
 """A fraction strictly between 0 and 1."""
@@ -285,6 +286,34 @@ class SampleKind(Enum):
     """What a service did in one second. It is compared with the time before the first fault."""
 
 
+class Network(Protocol):
+    """The I/O of a `Check`. It works in the sandbox, obeys the peer's address policy, and ends at the probe's timeout.
+
+    If the service cannot be reached, each method raises an error that becomes the result. A check need not catch it.
+    """
+
+    async def resolve(self, host: str) -> list[str]:
+        """Return the IP addresses of a host name."""
+        ...
+
+    async def time_connection(self, address: str) -> float:
+        """Open a TCP connection to HOST:PORT, see that it stays open, and return the milliseconds that it took to open.
+
+        This ends the probe's timeout, so it must be the last operation of a check.
+        """
+        ...
+
+    async def exchange(self, address: str, request: bytes, *, until: bytes) -> bytes:
+        """Send bytes to HOST:PORT on a new TCP connection, and read until the answer contains `until` or ends."""
+        ...
+
+
+type Check = Callable[[Any, Any, Network], Awaitable[ProbeFailure | None]]
+"""A function that checks a service once. It takes the parameters, the expectation and the network.
+
+It returns one of `raftchaos.measurements.probe_failures`, or None if the check passed.
+"""
+
 _SpecModelClass = type[SpecModel]
 
 
@@ -305,6 +334,8 @@ class ProbeType(NamedTuple):
 
     The condition of an experiment's step can read that result as `probes.NAME.lastValue`.
     """
+    check: Check | None = None
+    """The check of a simple type. Any other type that makes checks has a module in `raftchaos.probes.probers`."""
     samples: SampleKind = SampleKind.CHECK
     is_safeguard: bool = False
     """Whether the probe protects the node, and says nothing about the service."""

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Annotated
 
 from raftchaos.common.schema.base import SpecModel
-from raftchaos.probes.catalog.base import Address, EvidenceSource, Latency, PolledExpected, ProbeType
+from raftchaos.probes.catalog.base import Address, EvidenceSource, Latency, Network, PolledExpected, ProbeType
+lazy from raftchaos.measurements.probe_failures import ProbeFailure, check_latency
 
 
 class TcpParameters(SpecModel):
@@ -24,6 +25,12 @@ class TcpExpected(PolledExpected):
     max_latency_ms: Annotated[Latency | None, "Time limit for establishing the connection, in milliseconds."] = None
 
 
+async def check(parameters: TcpParameters, expect: TcpExpected, network: Network) -> ProbeFailure | None:
+    """Open one connection, and check how long that took."""
+    elapsed_ms = await network.time_connection(parameters.address)
+    return check_latency(expect.max_latency_ms, elapsed_ms)
+
+
 PROBE = ProbeType(
     type="tcp",
     source=EvidenceSource.REQUEST,
@@ -31,4 +38,5 @@ PROBE = ProbeType(
     expect=TcpExpected,
     summary="a TCP connection is accepted",
     example={"parameters": {"address": "127.0.0.1:6379"}},
+    check=check,
 )

@@ -13,7 +13,7 @@ import errno
 import functools
 import socket
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 import aiohttp
@@ -21,6 +21,7 @@ from aiohappyeyeballs import AddrInfoType, start_connection
 from aiohttp.abc import AbstractResolver, ResolveResult
 from multidict import CIMultiDict
 
+from raftchaos.common import limits
 from raftchaos.common.network.http_client import NoResponseError, describe_connect_error, http_session
 from raftchaos.common.system.threads import DedicatedThread
 from raftchaos.measurements.probe_failures import (
@@ -225,8 +226,32 @@ class ServiceClient:
             ServiceUnreachableError: The service did not accept the connection.
             ProbeUnavailableError: This machine could not make the attempt.
         """
-        try:
+        with self.attributing_errors():
             return await self.check_addresses(await self.resolve(host, port), deadline)
+
+    async def exchange(self, host: str, port: int, request: bytes, until: bytes) -> bytes:
+        """Send bytes on a new connection, and return the answer. Raises like `check_connection`.
+
+        Reading stops once the answer contains `until`, the connection ends, or `MAX_PROBE_BODY_BYTES` have arrived.
+        """
+        loop = asyncio.get_running_loop()
+        answer = bytearray()
+        with self.attributing_errors(), await self._connect_socket(await self.resolve(host, port)) as connection:
+            await loop.sock_sendall(connection, request)
+            while (room := limits.MAX_PROBE_BODY_BYTES - len(answer)) and until not in answer:
+                chunk = await loop.sock_recv(connection, room)
+                if not chunk:
+                    break
+                answer += chunk
+        if not answer:
+            raise ServiceUnreachableError(ClosedWithoutResponse())
+        return bytes(answer)
+
+    @contextlib.contextmanager
+    def attributing_errors(self) -> Iterator[None]:
+        """Turn an OSError into ServiceUnreachableError, or into ProbeUnavailableError if this machine is to blame."""
+        try:
+            yield
         except OSError as error:
             self._raise_if_local_problem(error)
             raise ServiceUnreachableError(connect_failure(error)) from None

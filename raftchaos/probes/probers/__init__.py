@@ -1,6 +1,7 @@
-"""The implementations of the probe types. That of the HTTP probe is in `raftchaos.probes.http`.
+"""The probers, which perform the checks of the probe types.
 
-- `base` defines `Prober` and `ProbeAccess`.
-- `tcp` checks connections, `prometheus` queries, `alert` alerts, and `kubernetes` pods.
-- `local` checks commands, processes and files on this machine.
+`base` defines `Prober`. `simple` runs any type whose declaration has a `check` function, such as `tcp`.
+
+Each other module is named after a type that needs more, such as a session, a privileged operation or the results of
+earlier checks. It names its class `PROBER`, and is found automatically.
 """

@@ -191,3 +191,6 @@ def _labels_of(rule: Rule) -> Labels:
 def _identity(alert_labels: Labels) -> tuple[str, str]:
     """Return the name of an alert and its other labels."""
     return str(alert_labels.get("alertname")), format_labels(alert_labels)
+
+
+PROBER = AlertProber

@@ -31,3 +31,6 @@ class CommandProber(Prober):
         if self._expect.output is None:
             return None
         return call_with_cpu_limit(check_text, self._expect.output, output)
+
+
+PROBER = CommandProber

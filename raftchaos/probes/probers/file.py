@@ -51,3 +51,6 @@ class FileProber(Prober):
     def pending_operation(self) -> PendingOperation:
         """Return "file", so that a timeout is attributed to the file system and not to the service."""
         return "file"
+
+
+PROBER = FileProber

@@ -77,3 +77,6 @@ def number_at(path: str, response: HttpResponse) -> float | None:
         if isinstance(value, int | float) and not isinstance(value, bool):
             return float(value)
     return None
+
+
+PROBER = HttpProber

@@ -63,3 +63,6 @@ def _is_finished(pod: Json) -> bool:
     Such a pod does not count as unready, because another pod may replace it.
     """
     return pod["status"].get("phase") == "Succeeded" or "deletionTimestamp" in pod["metadata"]
+
+
+PROBER = KubernetesProber

@@ -31,3 +31,6 @@ class ProcessProber(Prober):
     def pending_operation(self) -> PendingOperation:
         """Return "processes", so that a timeout is attributed to listing the processes and not to the service."""
         return "processes"
+
+
+PROBER = ProcessProber

@@ -159,3 +159,6 @@ def _check_value(expected: PrometheusExpected, labels: str, value: float) -> Met
     if expected.equals is not None and value != expected.equals:
         return MetricOutOfRange(actual, "equals", expected.equals, labels)
     return None
+
+
+PROBER = PrometheusProber

@@ -11,6 +11,8 @@ import math
 import random
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
+from importlib import import_module
 from typing import Any, Final
 
 from msgspec import convert
@@ -26,17 +28,13 @@ from raftchaos.measurements.probe_failures import (
     ResponseTimeout,
     UnsupportedProbe,
 )
+from raftchaos.probes import probers
 from raftchaos.probes.access.interface import ProbeAccess, ProbePolicy, ProbeUnavailableError
-from raftchaos.probes.catalog import probe_type
-from raftchaos.probes.probers.alert import AlertProber
+from raftchaos.probes.catalog import PROBES, probe_type
+from raftchaos.probes.catalog.base import EvidenceSource, ProbeType
 from raftchaos.probes.probers.base import Prober
-from raftchaos.probes.probers.command import CommandProber
-from raftchaos.probes.probers.file import FileProber
 from raftchaos.probes.probers.http import HttpProber
-from raftchaos.probes.probers.kubernetes import KubernetesProber
-from raftchaos.probes.probers.process import ProcessProber
-from raftchaos.probes.probers.prometheus import PrometheusProber
-from raftchaos.probes.probers.tcp import TcpProber
+from raftchaos.probes.probers.simple import SimpleProber
 from raftchaos.probes.results.response_shapes import ResponseBaseline
 from raftchaos.probes.runtime.access import DirectAccess
 from raftchaos.probes.runtime.ipc import MainProcessChannel, ProbeAssignment, ProbeReport, ProbeResult
@@ -45,17 +43,23 @@ from raftchaos.probes.spec.resolved import ResolvedProbe
 
 log = logging.getLogger(__name__)
 
-PROBERS: Final[dict[str, Callable[[Any, Any, ProbeAccess], Prober]]] = {
-    "http": HttpProber,
-    "tcp": TcpProber,
-    "prometheus": PrometheusProber,
-    "alert": AlertProber,
-    "kubernetes": KubernetesProber,
-    "command": CommandProber,
-    "process": ProcessProber,
-    "file": FileProber,
+_ProberFactory = Callable[[Any, Any, ProbeAccess], Prober]
+
+
+def _prober_factory(declaration: ProbeType) -> _ProberFactory:
+    """Return the function that creates a type's prober from its parameters, its expectation and the access object."""
+    if declaration.check is not None:
+        return partial(SimpleProber, declaration.check)
+    factory: _ProberFactory = import_module(f"{probers.__name__}.{declaration.type}").PROBER
+    return factory
+
+
+PROBERS: Final = {
+    declaration.type: _prober_factory(declaration)
+    for declaration in map(probe_type, PROBES)
+    if declaration.source is not EvidenceSource.OWN_MEASUREMENTS
 }
-"""The prober for each probe type that runs in this process. The main process handles the other types itself."""
+"""The prober of each type that makes checks. All are loaded at once, because the sandbox forbids imports."""
 
 _MAX_WAKEUP_DELAY_SECONDS: Final = 0.5
 """The maximum delay between the expiry of a timeout and the moment at which this process notices it.

@@ -524,4 +524,4 @@ def test_every_type_of_probe_is_registered() -> None:
     declared = {file.name for file in iter_modules(catalog.__path__)} - {"base", "http_requests"}
     assert declared == set(catalog.PROBES), "name it in ProbeName (raftchaos/probes/catalog/__init__.py)"
     in_main_process = {"service", "traffic", "health"}
-    assert declared - in_main_process == PROBERS.keys(), "name it in PROBERS (raftchaos/probes/runtime/runner.py)"
+    assert declared - in_main_process == PROBERS.keys()
