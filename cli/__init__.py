@@ -1,15 +1,14 @@
 """The `raftchaos` command line, built with click.
 
-Most commands are thin clients: they call the API of a peer and print its response,
-as a table for people or as JSON or YAML for programs. Results go to stdout; progress, notes and errors go to stderr.
+A command parses its options, calls the package whose job it is or the API of a peer, and prints the result, as a table
+for people or as JSON or YAML for programs. Results go to stdout; progress, notes and errors go to stderr.
 Modules defer slow imports to the functions that need them, because imports take most of the time of a short command.
 
 - `main` is the root group. It loads commands on demand and turns errors into exit codes.
 - `commands` has one module for each top-level command, and `views` formats their output.
 - `options`, `timeparse` and `completion` parse and complete arguments, and `passwords` reads a password.
 - `init`, `scan`, `series` and `tasks` have the options and the output that several commands share.
-- `peers` finds a peer and calls it.
-- `files` reads experiments and writes reports, and `csv_input` reads time series.
+- `peers` calls the peer that `--peer` selects, and `files` reads the files that are named and writes reports.
 - `captured_command` runs the program of `raftchaos exec` in the foreground.
 - `error_text` formats errors, and `signals` lets a command clean up after Ctrl-C.
 - `demo` has the programs behind `raftchaos demo`, and `mcp` the server for AI assistants.
@@ -25,10 +24,6 @@ EXIT_INTERRUPTED = 130
 """The exit code after Ctrl-C. Shells report it as 128 + SIGINT."""
 _EXIT_UNUSABLE_MACHINE = 5
 """The exit code of `HostEnvironmentError`."""
-AUTO_PEER = "auto"
-"""The value of `--peer` if the user has named none. `contexts.credentials_for` turns it into addresses."""
-PEER_VARIABLE = "RAFTCHAOS_PEER"
-"""The environment variable that provides the default of `--peer`."""
 
 
 def reduce_garbage_collection() -> None:

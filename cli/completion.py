@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from raftchaos.cli import AUTO_PEER
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
+from raftchaos.common.network.address import AUTO_PEER
 
 if TYPE_CHECKING:
     from raftchaos.client.api_client import Client

@@ -1,9 +1,4 @@
-"""Reading and validating experiment files, and writing report files.
-
-All input files are validated before any of them is used. A *document* is one YAML or JSON object in such a file: an
-experiment, a *scenario* (a named combination of faults), or an *application* (the address, login and requests of the
-system under test).
-"""
+"""Reading the files that a command names, with hints about wrong paths, and writing report files."""
 
 from __future__ import annotations
 
@@ -19,12 +14,12 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
-from raftchaos.cli.experiment_folder import API_GROUP_MARKER, DOCUMENT_SUFFIXES, SkipReason, read_folder
 from raftchaos.cli.views.output import add_peer_option, print_note, sanitize, typed_arguments, typed_command
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument, RaftchaosError, UsageError
 from raftchaos.common.hints import DidYouMean, Hint, RunCommand
-from raftchaos.common.system.files import read_bytes, read_regular_file
+from raftchaos.common.system.files import read_bytes
+from raftchaos.experiments.files.folder import API_GROUP_MARKER, DOCUMENT_SUFFIXES, SkipReason, read_folder
 from raftchaos.reports.formats import format_for_path
 
 if TYPE_CHECKING:
@@ -65,73 +60,28 @@ def read_documents(
     environment: bool = True,
     application: Path | None = None,
 ) -> list[Document]:
-    """Read the documents of all files and validate them together.
+    """Read the documents of all files, and pass them to `load_user_files`, which explains the other arguments.
 
     Args:
         files: The paths to read. `-` is standard input, and a folder stands for the files in it.
         settings: Values for the documents' variables, as `NAME=VALUE`.
-        environment: Whether the documents' variables may take their values from environment variables. Those named
-            `RAFTCHAOS_*` are always excluded, because they hold credentials.
-        application: The file with the application that all experiments use, whichever one they name.
 
     Raises:
         UsageError: Some files cannot be read, or a setting matches no variable. The message lists all unreadable files.
         InvalidDocument: The documents are invalid. The error lists the problems of all files.
     """
-    from raftchaos.experiments.spec.variables import VariableOverrides
-    from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
+    from raftchaos.experiments.files.loading import find_weak_probes, load_user_files
 
-    readable_names = [name for name in os.environ if environment and not name.startswith("RAFTCHAOS_")]
-    overrides = VariableOverrides(_parse_settings(settings), {name: os.environ[name] for name in readable_names})
+    values = _parse_settings(settings)
     texts = _read_texts(files)
-    application_files = ApplicationFiles(_read_application, None if application is None else str(application))
     try:
-        documents = load_files(texts, overrides, application_files)
+        documents = load_user_files(texts, values, environment=environment, application=application)
     except InvalidDocument:
         _reject_peer_config(texts)
-        # A document may use a fault type from a plugin package. Loading plugins is slow, so they are loaded only after
-        # validation has failed without them.
-        from raftchaos.faults.plugins import packages
-
-        packages.load()
-        documents = load_files(texts, overrides, application_files)
-    variable_names = {name for document in documents for name in document.data["spec"].get("variables", ())}
-    for name in overrides.settings.keys() - variable_names:
-        from raftchaos.common.schema.errors import spelling_hint
-
-        raise UsageError(
-            f"cannot apply --set {name}: the files define no such variable", hint=spelling_hint(name, variable_names)
-        )
-    _warn_about_weak_probes(documents)
+        raise
+    for probe in find_weak_probes(documents):
+        print_note(sanitize(f"warning: {probe.document.origin.file}: the probe {probe.name!r}: {probe.warning}"))
     return documents
-
-
-def _read_application(file: str) -> bytes:
-    """Read the file that an experiment names as its application, or raise `UsageError`.
-
-    The experiment may be untrusted. Files that are not raftchaos documents are therefore rejected unparsed, so that no
-    error message quotes them.
-    """
-    try:
-        text = read_regular_file(Path(file), limits.MAX_DOCUMENT_BYTES + 1)
-    except (OSError, ValueError) as error:  # A null character in the path raises ValueError.
-        raise UsageError(f"{file} cannot be read ({getattr(error, 'strerror', None) or error})") from None
-    if API_GROUP_MARKER not in text:
-        raise UsageError(f"{file} is not a raftchaos document")
-    return text
-
-
-def _warn_about_weak_probes(documents: Iterable[Document]) -> None:
-    """Warn on stderr about command probes (health checks that run a program) that would miss a broken service."""
-    for document in documents:
-        for probe in document.data.get("spec", {}).get("steadyState") or ():
-            if probe.get("type") == "command":
-                from raftchaos.probes.catalog.command import weak_check_warning
-
-                if warning := weak_check_warning(
-                    probe["parameters"]["command"], reads_output="output" in (probe.get("expect") or {})
-                ):
-                    print_note(sanitize(f"warning: {document.origin.file}: the probe {probe['name']!r}: {warning}"))
 
 
 def _reject_peer_config(texts: Iterable[tuple[str, bytes]]) -> None:

@@ -9,9 +9,8 @@ from typing import Any, Final
 
 import click
 
-from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
 from raftchaos.common.errors import UsageError
-from raftchaos.common.network.address import HTTP_PREFIX
+from raftchaos.common.network.address import AUTO_PEER, HTTP_PREFIX, PEER_VARIABLE
 
 _SECONDS_PER_UNIT: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86_400.0}
 _DURATION_PART: Final = re.compile(r"(\d{1,9}(?:\.\d{1,9})?) ?([a-z]+|$)")
@@ -46,11 +45,6 @@ class CommandGroup(click.Group):
             formatter.write_dl(
                 [(name, self.commands[name].get_short_help_str(1000)) for name in self.list_commands(ctx)]
             )
-
-
-def is_peer_named(peer_option: str) -> bool:
-    """Return whether a value of `--peer` has addresses. `--insecure` puts a prefix even before the default."""
-    return peer_option.removeprefix(HTTP_PREFIX) != AUTO_PEER
 
 
 def duration_seconds(text: str) -> float:

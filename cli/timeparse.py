@@ -1,43 +1,20 @@
-"""Parsing of timestamps (ISO 8601, or a number since the epoch) and of spans of time."""
+"""Parsing of the options that hold a time or a span of time."""
 
 from __future__ import annotations
 
 import math
 import re
 import time
-from datetime import UTC, datetime
 from typing import Final
 
 import click
 
+from raftchaos.analytics.inputs.timestamps import parse_timestamp
 from raftchaos.analytics.results.views import MONTH_SECONDS
 from raftchaos.cli.options import duration_seconds
 from raftchaos.common.errors import UsageError
 
 _CALENDAR_UNITS: Final = {"y": 12 * MONTH_SECONDS, "mo": MONTH_SECONDS, "w": 7 * 86_400}
-_MAX_EPOCH_SECONDS = 1e11
-"""The threshold above which a number is read in the next smaller unit.
-
-As seconds, this value is in the year 5138. As milliseconds, it is in 1973.
-"""
-
-
-def parse_timestamp(text: str) -> float:
-    """Parse a timestamp into seconds since the epoch. The default time zone is UTC. Raises `ValueError`."""
-    try:
-        number = float(text)
-    except ValueError:
-        moment = datetime.fromisoformat(f"{text}-01" if re.fullmatch(r"\d{4}-\d\d", text) else text)
-        return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
-    return epoch_seconds(number)
-
-
-def epoch_seconds(number: float) -> float:
-    """Convert seconds, milliseconds, microseconds or nanoseconds since the epoch into seconds. Raises `ValueError`."""
-    for per_second in (1, 1e3, 1e6, 1e9):
-        if abs(number / per_second) < _MAX_EPOCH_SECONDS:
-            return number / per_second
-    raise ValueError(number)
 
 
 def parse_time_option(text: str | None, option: str) -> float | None:

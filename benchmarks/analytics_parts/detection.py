@@ -26,8 +26,8 @@ import numpy as np
 from benchmarks.report import machine, show, table
 from raftchaos.analytics.anomalies.detector import ALARM_SCORE, Detector
 from raftchaos.analytics.anomalies.tail_score import DEFAULT_HISTORY_SIZE
-from raftchaos.cli.csv_input.cells import Notation
-from raftchaos.cli.csv_input.series import read_file
+from raftchaos.analytics.inputs.csv_files.cells import Notation
+from raftchaos.analytics.inputs.csv_files.series import read_csv
 
 _SCORER_OUTPUT = re.compile(r"standard score ([-\d.]+) at threshold ([-\d.e]+)")
 
@@ -89,7 +89,8 @@ def detect_all(data: Path, target: Path) -> float:
     cpu_seconds = 0.0
     count = 0
     for file in sorted(data.rglob("*.csv")):
-        (series,) = read_file(str(file), Notation())
+        with file.open("rb") as source:
+            (series,) = read_csv(source, str(file), Notation()).series
         rows = series.readings
         detector = Detector()
         started_at = time.process_time()

@@ -24,9 +24,9 @@ from msgspec.structs import replace
 from raftchaos.analytics.results.recorded_metrics import format_number, is_recorded, metric_label, unit_of
 from raftchaos.analytics.results.views import AnomalyType, InsightStatus, Limit, NoInsightReason
 from raftchaos.cli.completion import complete_task, with_task_id
-from raftchaos.cli.csv_input.options import notation_options
 from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.series.notation_options import notation_options
 from raftchaos.cli.series.results import SeriesResult, analyze_each
 from raftchaos.cli.series.source import NODE_OPTION, SeriesSource, series_options
 from raftchaos.cli.timeparse import format_span, span_seconds
@@ -46,6 +46,7 @@ from raftchaos.common.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.analytics.external import AnomalySearch
+    from raftchaos.analytics.inputs.csv_files.cells import Notation
     from raftchaos.analytics.results.views import (
         AnalyticsResponse,
         Anomalies,
@@ -56,7 +57,6 @@ if TYPE_CHECKING:
         Impact,
         Trend,
     )
-    from raftchaos.cli.csv_input.cells import Notation
     from raftchaos.cli.views.output import TableContent
 
 _MISSING_DATA_LABELS = {"latency": "latency (needs requests older than 5 minutes)"}
@@ -512,12 +512,12 @@ def detect(file: Path, output_file: Path | None, notation: Notation) -> None:
     Example:
       raftchaos analytics detect requests.csv --output-file scores.csv
     """
-    from raftchaos.cli.csv_input.series import check_single_series, read_file
+    from raftchaos.cli.series.csv_files import read_file, require_single_series
     from raftchaos.cli.series.csv_scores import write_scores
 
     all_series = read_file(str(file), notation)
     for series in all_series:
-        check_single_series(
+        require_single_series(
             series.name, series.readings, hint="give each series its own column, and each row its own time"
         )
     if output_file is None:

@@ -7,13 +7,12 @@ import sys
 
 import click
 
-from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.options import client_options
-from raftchaos.cli.peers.connection import call_peer
-from raftchaos.cli.peers.contexts import credentials_for
+from raftchaos.cli.peers.connection import call_peer, select_cluster
 from raftchaos.cli.views.output import print_note, show
 from raftchaos.cli.views.service_map import service_map_view
 from raftchaos.common.errors import Unreachable
+from raftchaos.common.network.address import AUTO_PEER
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATCH_SECONDS, ServiceMap
 
 
@@ -52,7 +51,7 @@ def _has_no_cluster(peers: str) -> bool:
     """Return whether the user has named no peer, runs none, and has no token or login for one."""
     from raftchaos.common.identity.unix_socket import find_socket
 
-    addresses, credentials = credentials_for(peers)
+    addresses, credentials = select_cluster(peers)
     return peers == AUTO_PEER and credentials is None and find_socket(addresses[0]) is None
 
 

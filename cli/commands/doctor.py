@@ -16,12 +16,13 @@ import click
 
 from raftchaos.capture.compose.options import ComposeOptions, has_compose_file
 from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
-from raftchaos.cli.options import client_options, is_peer_named
-from raftchaos.cli.peers.contexts import credentials_for, require_addresses
+from raftchaos.cli.options import client_options
+from raftchaos.cli.peers.connection import select_cluster
 from raftchaos.cli.views.output import colorize, escape, show, table
+from raftchaos.client.contexts import require_addresses
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, Unreachable
 from raftchaos.common.identity.unix_socket import find_socket, local_peers
-from raftchaos.common.network.address import HTTP_PREFIX
+from raftchaos.common.network.address import HTTP_PREFIX, is_peer_named
 from raftchaos.node.config import peer_settings, read_config
 
 if TYPE_CHECKING:
@@ -140,7 +141,7 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Prefl
     from raftchaos.peer.local.preflight import PreflightCheck
 
     check_name = f"peer {address}"
-    _, credentials = credentials_for(address, allow_fallback=False)
+    _, credentials = select_cluster(address, allow_fallback=False)
     try:
         async with Client([address], credentials=credentials, timeout=_PEER_TIMEOUT_SECONDS) as client:
             status = await client.status(other_nodes=False)

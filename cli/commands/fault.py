@@ -18,7 +18,7 @@ from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
 from raftchaos.cli.tasks.stop_task import stop_task
 from raftchaos.cli.tasks.task_reports import report_to_show
 from raftchaos.cli.views.dry_run import preview_parts
-from raftchaos.cli.views.output import escape, show, table, to_builtins
+from raftchaos.cli.views.output import escape, print_note, show, table, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.cli.views.task import task_exit_code, task_parts
 from raftchaos.cluster.state.unconfirmed import UnconfirmedStatus, node_names
@@ -308,9 +308,11 @@ def _revert_offline(data_dir: Path | None, output: str) -> int:
         # The folders are named, because the peer that the user means may belong to another user.
         lines.append(f"there were no active faults in {escape(', '.join(map(str, outcomes)))}")
     # This comes last, so that neither the import nor a frozen peer delays a revert.
-    from raftchaos.cli.peers.other_members import ask_about_other_nodes
+    from raftchaos.client.other_members import ask_about_other_nodes
 
     other_nodes = ask_about_other_nodes(outcomes)
+    for damage in other_nodes.damaged_books:
+        print_note(f"warning: {damage.message}")
     if live_faults := [fault for fault in other_nodes.faults if fault.status is UnconfirmedStatus.LIVE]:
         lines.append(f"faults continue on {escape(format_names(node_names(live_faults)))}; `raftchaos halt` ends them")
     if other_nodes.unknown:

@@ -12,20 +12,20 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.cli import AUTO_PEER
-from raftchaos.cli.options import client_options, is_peer_named
-from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.options import client_options
+from raftchaos.cli.peers.connection import call_peer, find_project_peer, member_fallback, select_cluster
 from raftchaos.cli.views.output import escape, print_note, show
 from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
 from raftchaos.common.errors import RaftchaosError, RevertFailed, Unreachable
 from raftchaos.common.hints import RunCommand
+from raftchaos.common.network.address import AUTO_PEER, is_peer_named
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
-    from raftchaos.cli.peers.contexts import Login
-    from raftchaos.cli.peers.other_members import AbsentPeer
+    from raftchaos.client.contexts import Login
     from raftchaos.client.messages.cluster import HaltResponse
+    from raftchaos.client.other_members import AbsentPeer
     from raftchaos.common.identity.unix_socket import LocalPeer
 
 
@@ -115,20 +115,19 @@ def _halt_cluster(
     peers: str, reason: str, temporary_halts: dict[str, Future[HaltResponse]], *, has_local_peer: bool
 ) -> HaltResponse:
     """Halt the user's cluster. If its peer is temporary, take over that entry of `temporary_halts`."""
-    from raftchaos.cli.peers.contexts import local_address
-    from raftchaos.cli.peers.other_members import call_peer_or_members
+    from raftchaos.client.contexts import local_address
 
     def halt_own_peer() -> HaltResponse:
         if not has_local_peer:
             return call_peer(peers, lambda client: client.halt(reason))
-        address = local_address()
+        address = local_address(find_project_peer)
         return (
             temporary_halts.pop(address).result() if address in temporary_halts else _halt_local_peer(address, reason)
         )
 
     try:
         # A halt is meant for the cluster, and hints and RAFTCHAOS_PEER name the very peer that has just died.
-        response, absent_peer = call_peer_or_members(
+        response, absent_peer = member_fallback().call_peer_or_members(
             peers, halt_own_peer, lambda client: client.halt(reason), even_if_named=True
         )
     except Unreachable as error:
@@ -181,7 +180,7 @@ def _report_other_halt(subject: str, halt: Future[HaltResponse]) -> int:
 
 def _other_logins() -> list[Login]:
     """Return the logins that are not for a peer on this machine, most recent first."""
-    from raftchaos.cli.peers.contexts import usable_logins
+    from raftchaos.client.contexts import usable_logins
     from raftchaos.common.identity.unix_socket import find_socket
 
     try:
@@ -192,7 +191,7 @@ def _other_logins() -> list[Login]:
 
 def _hides_login(running_peers: Sequence[LocalPeer], login: Login) -> bool:
     """Return whether a plain `halt` would go to this login, but for peers that `run` or pytest may have started."""
-    from raftchaos.cli.peers.contexts import TOKEN_VARIABLE, usable_logins
+    from raftchaos.client.contexts import TOKEN_VARIABLE, usable_logins
     from raftchaos.common.identity.local_data_dirs import is_project_data_dir
     from raftchaos.common.identity.unix_socket import data_dir_of
 
@@ -216,10 +215,9 @@ def _report_login_halt(login: Login, halt: Future[HaltResponse]) -> int:
 
 def _halt_local_peer(address: str, reason: str) -> HaltResponse:
     """Halt the cluster of the user's running peer, even if a login or a token is unusable: its socket needs neither."""
-    from raftchaos.cli.peers.contexts import credentials_for
 
     try:
-        _, credentials = credentials_for(AUTO_PEER)
+        _, credentials = select_cluster(AUTO_PEER)
         if credentials is not None:  # A login names the user in the log, and may reach further peers.
             return call_peer(AUTO_PEER, lambda client: client.halt(reason))
     except RaftchaosError as error:

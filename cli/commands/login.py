@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 import click
 
 from raftchaos.cli.options import output_option
-from raftchaos.cli.peers.contexts import TOKEN_VARIABLE, Login, contexts_file, require_addresses, write_context
 from raftchaos.cli.views.output import escape, show
+from raftchaos.client.contexts import TOKEN_VARIABLE, Login, contexts_file, require_addresses, write_context
 from raftchaos.common.errors import UsageError
 from raftchaos.common.system.files import read_text
 

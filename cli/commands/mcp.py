@@ -7,6 +7,7 @@ import asyncio
 import click
 
 from raftchaos.cli.options import peer_option
+from raftchaos.cli.peers.connection import select_cluster
 from raftchaos.cli.scan.config import DEFAULT_CONFIG
 from raftchaos.common.errors import UsageError
 
@@ -25,7 +26,6 @@ def command(allow_run: bool, peers: str) -> None:
       raftchaos mcp
       raftchaos mcp --allow-run --peer 127.0.0.1:7480
     """
-    from raftchaos.cli.peers.contexts import credentials_for
     from raftchaos.client.api_client import Client
     from raftchaos.faults.plugins import packages
 
@@ -39,7 +39,7 @@ def command(allow_run: bool, peers: str) -> None:
             "the package mcp (version 2 or later) is not installed", hint="pip install 'raftchaos[mcp]'"
         ) from None
     packages.load()
-    peer_addresses, credentials = credentials_for(peers)
+    peer_addresses, credentials = select_cluster(peers)
     scan_tools = ScanTools(DEFAULT_CONFIG) if DEFAULT_CONFIG.is_file() else None
 
     async def serve() -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from raftchaos.cli.options import CommandGroup, peer_option
+from raftchaos.cli.peers.connection import select_cluster
 
 
 @click.group("operator", cls=CommandGroup)
@@ -117,7 +118,6 @@ def run_command(
     """
     import asyncio
 
-    from raftchaos.cli.peers.contexts import credentials_for
     from raftchaos.client.api_client import Client
     from raftchaos.client.endpoints import Credentials
     from raftchaos.common.identity.service_accounts import PodAccount
@@ -143,7 +143,7 @@ def run_command(
         objectives=objectives,
         discovery=discovery,
     )
-    peer_addresses, credentials = credentials_for(peers)
+    peer_addresses, credentials = select_cluster(peers)
     if kubernetes_auth:
         pod_account = PodAccount(Kubernetes(url or in_cluster_url(), settings.account))
         credentials = Credentials(source=ServiceAccountLogin(pod_account, SystemClock()).credentials)

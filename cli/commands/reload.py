@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from raftchaos.cli.options import client_options
-from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.peers.connection import call_peer, select_cluster
 from raftchaos.cli.views.output import escape, show
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.cluster.state.unconfirmed import left_behind
@@ -43,9 +43,8 @@ def command(peers: str, output: str) -> int:
       raftchaos reload
       raftchaos node uncordon node-1
     """
-    from raftchaos.cli.peers.contexts import credentials_for
 
-    addresses, _ = credentials_for(peers, allow_fallback=False)
+    addresses, _ = select_cluster(peers, allow_fallback=False)
     if len(addresses) > 1:
         raise UsageError(
             f"found {len(addresses)} peer addresses, expected the one of the peer to reload",

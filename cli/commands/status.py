@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from raftchaos.cli.completion import complete_node
 from raftchaos.cli.options import client_options
-from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.peers.connection import call_peer, member_fallback
 from raftchaos.cli.views.autopilot import autopilot_text, recent_change_lines
 from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.objective_insights import objectives_text, unknown_lines
@@ -48,7 +48,6 @@ def command(strong: bool, wait: bool, node: str | None, peers: str, output: str)
       raftchaos status --node node-2
       raftchaos status --wait
     """
-    from raftchaos.cli.peers.other_members import call_peer_or_members
 
     async def request(client: Client) -> tuple[ClusterStatus, tuple[NodeView, ...]]:
         status = await client.status(strong=strong)
@@ -57,11 +56,12 @@ def command(strong: bool, wait: bool, node: str | None, peers: str, output: str)
         return _with_warnings_of(node, status), status.with_reachability([await client.node(node)])
 
     call_own_peer = partial(call_peer, peers, request, warn_if_stale=False)
+    fallback = member_fallback()
     deadline = time.monotonic() + (_STARTUP_TIMEOUT_SECONDS if wait else 0)
     while True:
         try:
             # With --wait, the peer of this machine is expected to be absent at first.
-            status, nodes = call_own_peer() if wait else call_peer_or_members(peers, call_own_peer, request)[0]
+            status, nodes = call_own_peer() if wait else fallback.call_peer_or_members(peers, call_own_peer, request)[0]
             if status.ready or time.monotonic() >= deadline:
                 break
         except Unreachable:

@@ -1,1 +1,1 @@
-"""How a command finds a peer, proves who it is, and calls that peer."""
+"""Calls the peer that `--peer` selects, and prints the notes about that choice."""

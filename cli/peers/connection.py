@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
 from raftchaos.cli.views.output import (
     PEERS_META_KEY,
     add_peer_option,
@@ -27,10 +26,12 @@ from raftchaos.cli.views.output import (
 )
 from raftchaos.common.errors import START_A_PEER, RaftchaosError
 from raftchaos.common.hints import Hint, InspectWith, RunCommand
-from raftchaos.common.network.address import DEFAULT_API
+from raftchaos.common.network.address import AUTO_PEER, DEFAULT_API, PEER_VARIABLE
 
 if TYPE_CHECKING:
     from raftchaos.client.api_client import Client
+    from raftchaos.client.endpoints import Credentials
+    from raftchaos.client.other_members import MemberFallback
 
 _DEFAULT_PEER_CONFIG = "chaos/peer.yaml"
 """The peer configuration that `raftchaos init` writes by default."""
@@ -50,14 +51,13 @@ def call_peer[T](
         request: The coroutine function that makes the API calls.
         warn_if_stale: Whether to print a warning on stderr if the response may be out of date.
         allow_fallback: Whether to call the cluster of the most recent `raftchaos login` if no peer runs on this
-            machine. See `raftchaos.cli.peers.contexts.credentials_for`.
+            machine. See `raftchaos.client.contexts.credentials_for`.
     """
     import asyncio
 
-    from raftchaos.cli.peers.contexts import credentials_for
     from raftchaos.client.api_client import Client
 
-    peer_addresses, credentials = credentials_for(peers, allow_fallback=allow_fallback)
+    peer_addresses, credentials = select_cluster(peers, allow_fallback=allow_fallback)
     context = click.get_current_context(silent=True)
     if (
         context is not None
@@ -86,12 +86,40 @@ def call_peer[T](
         raise
 
 
+def select_cluster(peers: str, *, allow_fallback: bool = True) -> tuple[list[str], Credentials | None]:
+    """Return the addresses and the credentials that a value of `--peer` selects, as `credentials_for` explains."""
+    from raftchaos.client.contexts import credentials_for
+
+    return credentials_for(peers, find_project_peer, allow_fallback=allow_fallback)
+
+
+def find_project_peer() -> str | None:
+    """Return the address of the running peer of `./chaos/peer.yaml`. If that file is broken, say so."""
+    from raftchaos.peer.local.project import running_project_peer
+
+    try:
+        return running_project_peer()
+    except (RaftchaosError, OSError) as error:  # A broken file must not prevent an emergency stop.
+        print(f"note: chaos/peer.yaml is ignored: {error}", file=sys.stderr)
+        return None
+
+
+def member_fallback() -> MemberFallback:
+    """Return the way to the other members of an absent peer, which reports on standard error."""
+    from raftchaos.client.other_members import MemberFallback
+
+    return MemberFallback(
+        find_project_peer=find_project_peer,
+        on_damaged_book=lambda error: print_note(f"warning: {error.message}"),
+        on_fallback=lambda peer: print_note(f"note: {peer.situation}; calling the other members that it knew"),
+    )
+
+
 def remote_addresses(peers: str) -> list[str]:
     """Return the addresses of the cluster that `peers` selects, or none if it is that of the user's local peer."""
-    from raftchaos.cli.peers.contexts import credentials_for
     from raftchaos.common.identity.unix_socket import find_socket
 
-    addresses, credentials = credentials_for(peers)
+    addresses, credentials = select_cluster(peers)
     return [] if credentials is None or any(map(find_socket, addresses)) else list(addresses)
 
 
@@ -135,9 +163,7 @@ def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) 
 
 def _restart_hint(peers: str) -> str | None:
     """Return how to go on if the user has a stopped peer whose data a plain `raftchaos peer` would not use."""
-    from raftchaos.cli.peers.other_members import find_stopped_peer
-
-    peer = find_stopped_peer(peers)
+    peer = member_fallback().find_stopped_peer(peers)
     if peer is None:
         return None
     return (

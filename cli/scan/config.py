@@ -37,7 +37,7 @@ class CommandWithConfig(click.Command):
 
 
 def _project_config() -> Path | None:
-    from raftchaos.cli.peers.project import is_trusted
+    from raftchaos.common.subprocesses.spawn import is_trusted
 
     if not DEFAULT_CONFIG.is_file():
         return None

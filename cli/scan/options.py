@@ -375,7 +375,7 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
 
 def _secret_dir(application: ApplicationFile) -> Path:
     """Return the directory of an application's secrets, which the scan shares with the experiments of its project."""
-    from raftchaos.cli.peers.local_peer import project_secret_dir
+    from raftchaos.peer.local.background_peer import project_secret_dir
 
     return project_secret_dir([application.file])
 

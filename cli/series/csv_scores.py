@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import TextIO
 
 from raftchaos.analytics.anomalies.detector import ALARM_SCORE, Detector
-from raftchaos.cli.csv_input.series import FileSeries, Reading
+from raftchaos.analytics.inputs.csv_files.series import FileSeries, Reading
 from raftchaos.cli.views.output import print_note, sanitize
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 from urllib.parse import urlsplit
 
+from raftchaos.analytics.inputs.prometheus import FEWER_SERIES_HINT
 from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.common.errors import UsageError
@@ -20,7 +21,6 @@ from raftchaos.probes.metrics.client import PrometheusClient, RequestLimits
 from raftchaos.probes.runtime.access import DirectAccess
 
 TOKEN_VARIABLE: Final = "RAFTCHAOS_PROMETHEUS_TOKEN"
-FEWER_SERIES_HINT: Final = "select fewer series by their labels, or combine them with sum by (...) or max by (...)"
 _ACCESS_HINT: Final = (
     f"give the server's address, such as http://localhost:9090; {TOKEN_VARIABLE} may hold a bearer token, "
     "and --header may name a tenant"

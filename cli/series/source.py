@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from raftchaos.analytics.inputs.csv_files.cells import Notation
 from raftchaos.cli.completion import complete_node
-from raftchaos.cli.csv_input.cells import Notation
-from raftchaos.cli.csv_input.options import notation_options
 from raftchaos.cli.options import header_option
+from raftchaos.cli.series.notation_options import notation_options
 from raftchaos.cli.timeparse import format_span, parse_time_option, span_seconds
 from raftchaos.cli.views.output import print_note
 from raftchaos.common.errors import UsageError
@@ -77,7 +77,7 @@ class SeriesSource:
         import asyncio
 
         from raftchaos.analytics.external import ExternalSeries
-        from raftchaos.cli.series.prometheus_series import read_series
+        from raftchaos.analytics.inputs.prometheus import read_series
         from raftchaos.cli.series.prometheus_server import prometheus_client
 
         span = min(_PROMETHEUS_DEFAULT_SECONDS, _PROMETHEUS_DEFAULT_STEPS * (self.step or math.inf))
@@ -91,7 +91,7 @@ class SeriesSource:
     def _read_file(self) -> list[ExternalSeries]:
         from raftchaos.analytics.external import ExternalSeries
         from raftchaos.analytics.forecasts.imputation import MAX_STEPS
-        from raftchaos.cli.csv_input.series import check_single_series, read_file
+        from raftchaos.cli.series.csv_files import read_file, require_single_series
 
         start = -math.inf if self.start is None else self.start
         end = math.inf if self.end is None else self.end
@@ -111,7 +111,7 @@ class SeriesSource:
                 )
             if self.step is None:
                 hint = "give each series its own column, or give --step to average the rows of each step"
-                check_single_series(name, readings, hint)
+                require_single_series(name, readings, hint)
         return [
             ExternalSeries(name, [(reading.time, reading.value) for reading in readings], self.step, self.periods)
             for name, readings in selected.items()

@@ -9,7 +9,7 @@ The layers, from the top. Each imports only from those below it:
 - `analyst` runs the engine in a child process of the peer, the *analyst*.
 - `objectives` assesses the series of the PromQL queries that are assigned to a peer.
 - `engine` is the facade that offers all analyses for one recording.
-- `external` analyzes readings from a file or from Prometheus.
+- `external` analyzes readings from a file or from Prometheus, which `inputs` reads.
 - `incident_detector` runs the detectors of anomalies on each completed minute of a recording.
 - `insights` compares forecasts with limits, and recommends what to do.
 - `history` reads a metric without the injected faults, and `analyses` decomposes and forecasts it.

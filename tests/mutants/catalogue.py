@@ -1148,7 +1148,7 @@ MUTANTS = (
     ),
     Mutant(
         "a login identifies its cluster",
-        "cli.peers.contexts:credentials_for",
+        "client.contexts:credentials_for",
         "candidate",
         "unit/cli/test_contexts.py",
         "login = None",

@@ -38,6 +38,15 @@ _CLOUD_METADATA_ADDRESSES: Final = (
 
 In order, they belong to Amazon, Google, Oracle, Alibaba and Azure.
 """
+AUTO_PEER: Final = "auto"
+"""The value of `--peer` if the user has named none. `raftchaos.client.contexts` turns it into addresses."""
+PEER_VARIABLE: Final = "RAFTCHAOS_PEER"
+"""The environment variable that provides the default of `--peer`."""
+
+
+def is_peer_named(peer_option: str) -> bool:
+    """Return whether a value of `--peer` has addresses. `--insecure` puts a prefix even before the default."""
+    return peer_option.removeprefix(HTTP_PREFIX) != AUTO_PEER
 
 
 def parse_address(text: str, *, what: str = "an address", any_port: bool = False) -> tuple[str, int]:

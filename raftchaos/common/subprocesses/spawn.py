@@ -164,6 +164,26 @@ def is_replaceable_by_others(path: Path, private_gid: int | None = None) -> bool
     return False
 
 
+def is_trusted(file: Path) -> bool:
+    """Return whether only this user and root can change a file of a project."""
+    return not is_replaceable_by_others(file, _private_gid())
+
+
+def _private_gid() -> int | None:
+    """Return the user's private group, if there is one. Ubuntu, for example, lets that group write to all new files."""
+    import grp
+    import pwd
+
+    try:
+        user = pwd.getpwuid(os.geteuid())
+        group = grp.getgrgid(user.pw_gid)
+    except KeyError:
+        return None
+    # Containers often put ordinary users into the group of root, without listing them.
+    is_private = group.gr_gid != 0 and group.gr_name == user.pw_name and set(group.gr_mem) <= {user.pw_name}
+    return group.gr_gid if is_private else None
+
+
 def start(command: Sequence[str], environment: Mapping[str, str], **options: Any) -> Process:
     """Start a process. `options` are passed to `subprocess.Popen`. Raises OSError."""
     return subprocess.Popen(_resolve_command(command), env=environment, **_with_safe_defaults(options))

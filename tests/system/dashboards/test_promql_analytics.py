@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from raftchaos.cli.series.prometheus_series import read_series
+from raftchaos.analytics.inputs.prometheus import read_series
 from raftchaos.cli.series.prometheus_server import prometheus_client
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import wait_until

@@ -16,8 +16,8 @@ from urllib.request import urlopen
 
 import pytest
 
+from raftchaos.analytics.inputs.prometheus import read_series
 from raftchaos.analytics.spec.objective import PrometheusSource
-from raftchaos.cli.series.prometheus_series import read_series
 from raftchaos.cli.series.prometheus_server import present_values, prometheus_client
 from raftchaos.common.errors import UsageError
 from raftchaos.common.subprocesses.ports import free_port

@@ -12,7 +12,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from raftchaos.cli.timeparse import parse_time_option, parse_timestamp
+from raftchaos.analytics.inputs.timestamps import parse_timestamp
+from raftchaos.cli.timeparse import parse_time_option
 from raftchaos.common.errors import UsageError
 
 HEADER = "timestamp,value\n"

@@ -11,22 +11,14 @@ from pathlib import Path
 import click
 import pytest
 
-from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.commands.exec import command as exec_command
 from raftchaos.cli.peers import local_peer
-from raftchaos.cli.peers.connection import call_peer
-from raftchaos.cli.peers.contexts import (
-    Login,
-    contexts_file,
-    credentials_for,
-    read_contexts,
-    usable_logins,
-    write_context,
-)
+from raftchaos.cli.peers.connection import call_peer, select_cluster
 from raftchaos.client.api_client import Client
+from raftchaos.client.contexts import Login, contexts_file, read_contexts, usable_logins, write_context
 from raftchaos.common.errors import HostEnvironmentError, Unreachable, UsageError
 from raftchaos.common.identity import unix_socket
-from raftchaos.common.network.address import DEFAULT_API
+from raftchaos.common.network.address import AUTO_PEER, DEFAULT_API
 from raftchaos.common.system.portability import short_socket_path
 from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE, runtime_directory
 from raftchaos.peer.local.temporary_peer import startup_lock
@@ -51,13 +43,13 @@ def own_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket
 
 def test_the_local_peer_takes_precedence_over_a_remote_login(own_peer: socket.socket) -> None:
     write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
-    assert credentials_for(AUTO_PEER) == ([LOCAL_ADDRESS], None)
+    assert select_cluster(AUTO_PEER) == ([LOCAL_ADDRESS], None)
     own_peer.close()
     unix_socket.remove_stale_socket(LOCAL_ADDRESS)
-    peers, credentials = credentials_for(AUTO_PEER)
+    peers, credentials = select_cluster(AUTO_PEER)
     assert peers == [REMOTE_ADDRESS]
     assert credentials is not None
-    assert credentials_for(LOCAL_ADDRESS) == ([LOCAL_ADDRESS], None), "an explicitly named peer has no fallback"
+    assert select_cluster(LOCAL_ADDRESS) == ([LOCAL_ADDRESS], None), "an explicitly named peer has no fallback"
 
 
 def test_exec_does_not_fall_back_to_another_cluster(own_peer: socket.socket) -> None:
@@ -72,7 +64,7 @@ def test_a_killed_local_peer_does_not_cause_a_fallback_to_another_cluster(own_pe
     write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
     own_peer.close()
     with pytest.raises(Unreachable, match="was killed") as caught:
-        credentials_for(AUTO_PEER)
+        select_cluster(AUTO_PEER)
     assert f"--peer {REMOTE_ADDRESS}" in (caught.value.hint or "")
 
 
@@ -86,7 +78,7 @@ def test_every_command_says_that_the_peer_was_killed(own_peer: socket.socket) ->
 def test_a_login_pins_the_cluster_at_its_address(*, allow_fallback: bool) -> None:
     """Another cluster may have taken over the address. It has a different CA, so nothing is sent to it."""
     write_context("default", Login([LOCAL_ADDRESS], "rct_token", "its CA"))
-    peers, credentials = credentials_for(LOCAL_ADDRESS, allow_fallback=allow_fallback)
+    peers, credentials = select_cluster(LOCAL_ADDRESS, allow_fallback=allow_fallback)
     assert peers == [LOCAL_ADDRESS]
     assert credentials is not None
     assert credentials.authorities == "its CA"
@@ -107,19 +99,19 @@ def test_the_only_peer_is_found_and_several_are_listed(own_peer: socket.socket, 
     own_peer.close()
     unix_socket.remove_stale_socket(LOCAL_ADDRESS)
     with peer_at(address):
-        assert credentials_for(AUTO_PEER) == ([address], None)
+        assert select_cluster(AUTO_PEER) == ([address], None)
         assert list(Client().peers) == [address]
-        assert credentials_for(LOCAL_ADDRESS) == ([LOCAL_ADDRESS], None)
+        assert select_cluster(LOCAL_ADDRESS) == ([LOCAL_ADDRESS], None)
         with peer_at("127.0.0.1:7482"), pytest.raises(UsageError) as caught:
-            credentials_for(AUTO_PEER)
+            select_cluster(AUTO_PEER)
         assert set(caught.value.details["peers"]) == {address, "127.0.0.1:7482"}
         with peer_at(LOCAL_ADDRESS):
-            assert credentials_for(AUTO_PEER) == ([LOCAL_ADDRESS], None)
+            assert select_cluster(AUTO_PEER) == ([LOCAL_ADDRESS], None)
         unix_socket.remove_stale_socket(LOCAL_ADDRESS)
         write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
-        assert credentials_for(AUTO_PEER) == ([address], None)
+        assert select_cluster(AUTO_PEER) == ([address], None)
         write_context("default", Login([REMOTE_ADDRESS, address], "rct_token", "its CA"))
-        peers, credentials = credentials_for(AUTO_PEER)
+        peers, credentials = select_cluster(AUTO_PEER)
         assert peers == [address, REMOTE_ADDRESS]
         assert credentials is not None
 
@@ -131,9 +123,9 @@ def test_a_killed_peer_with_its_own_address_falls_back_only_to_its_cluster(own_p
     with peer_at(address):
         write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
     with pytest.raises(Unreachable, match="was killed"):
-        credentials_for(AUTO_PEER)
+        select_cluster(AUTO_PEER)
     write_context("default", Login([REMOTE_ADDRESS, address], "rct_token", "its CA"))
-    assert credentials_for(AUTO_PEER)[0] == [REMOTE_ADDRESS, address]
+    assert select_cluster(AUTO_PEER)[0] == [REMOTE_ADDRESS, address]
 
 
 def test_a_killed_peer_with_its_own_address_is_named_in_the_error(own_peer: socket.socket) -> None:
@@ -164,7 +156,7 @@ def test_a_command_does_not_wait_forever_for_another_to_start_a_peer(monkeypatch
 
 
 def token_for(address: str) -> str:
-    _, credentials = credentials_for(address)
+    _, credentials = select_cluster(address)
     assert credentials is not None
     return credentials.token
 

@@ -8,15 +8,18 @@ import re
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
-from typing import Final, NamedTuple
+from typing import BinaryIO, Final, NamedTuple
 
-from raftchaos.cli.csv_input.cells import CellError, Column, Notation
-from raftchaos.cli.csv_input.numbers import is_missing, is_number, parse_numbers, proven_mark
-from raftchaos.cli.csv_input.table import Table, Tables, read_tables
-from raftchaos.cli.csv_input.times import has_time_of_day, is_date, is_date_with_dots, is_time_of_day, parse_times
-from raftchaos.cli.files import open_input
-from raftchaos.cli.views.output import print_note, sanitize
+from raftchaos.analytics.inputs.csv_files.cells import CellError, Column, Notation
+from raftchaos.analytics.inputs.csv_files.numbers import is_missing, is_number, parse_numbers, proven_mark
+from raftchaos.analytics.inputs.csv_files.table import Table, Tables, read_tables
+from raftchaos.analytics.inputs.csv_files.times import (
+    has_time_of_day,
+    is_date,
+    is_date_with_dots,
+    is_time_of_day,
+    parse_times,
+)
 from raftchaos.common.errors import UsageError
 
 MAX_FILE_BYTES: Final = 128 * 1024 * 1024
@@ -53,17 +56,44 @@ class FileSeries:
     readings: list[Reading] = field(default_factory=list)
 
 
-def read_file(file: str, notation: Notation) -> list[FileSeries]:
-    """Read all series of a file, or of standard input for `-`, and print what was converted or left out.
+class FileContents(NamedTuple):
+    """The series of a file."""
+
+    name: str
+    """What messages call the file."""
+    series: list[FileSeries]
+    notes: list[str]
+    """What was converted or left out."""
+
+
+class RepeatedTimes(NamedTuple):
+    """Times with several values in one series, as when clocks go back."""
+
+    first: Reading
+    """The earlier reading of the first such time."""
+    repeat: Reading
+    """The reading that contradicts it."""
+    total: int
+
+    @property
+    def example(self) -> str:
+        """The first conflict, in words."""
+        return f"lines {self.first.line} and {self.repeat.line} have different values for {self.repeat.time_text}"
+
+
+def read_csv(source: BinaryIO, file: str, notation: Notation) -> FileContents:
+    """Read all series of a file.
 
     A single series is named after the file, and each of several after the file and its column.
 
+    Args:
+        file: The name of the source, or `-` for standard input.
+
     Raises:
-        UsageError: The file cannot be read, or something in it is invalid or ambiguous.
+        UsageError: The file is too large, or something in it is invalid or ambiguous.
     """
     name = "the input" if file == "-" else file
-    with open_input(Path(file)) as source:
-        data = source.read(MAX_FILE_BYTES + 1)
+    data = source.read(MAX_FILE_BYTES + 1)
     if len(data) > MAX_FILE_BYTES:
         raise UsageError(f"{name} has more than {MAX_FILE_BYTES:,} bytes", hint="export a shorter time range")
     try:
@@ -71,11 +101,9 @@ def read_file(file: str, notation: Notation) -> list[FileSeries]:
         all_series = reader.read()
     except CellError as error:
         raise UsageError(f"{file}:{error.line}: {error}", hint=error.hint) from None
-    for note in dict.fromkeys(reader.notes):
-        print_note(sanitize(f"note: {name}: {note}"))
     for series in all_series:
         series.name = f"{name}: {series.name}" if len(all_series) > 1 else name
-    return all_series
+    return FileContents(name, all_series, list(dict.fromkeys(reader.notes)))
 
 
 class _SeriesReader:
@@ -198,8 +226,8 @@ def _label_columns(texts: Sequence[Column], times: Sequence[float]) -> list[Colu
     return labels
 
 
-def check_single_series(name: str, readings: Sequence[Reading], hint: str) -> None:
-    """Raise `UsageError` if the readings may be those of several series. Print a note if only a few times repeat."""
+def check_single_series(name: str, readings: Sequence[Reading], hint: str) -> RepeatedTimes | None:
+    """Raise `UsageError` if the readings may be those of several series. If only a few times repeat, return those."""
     present = [reading for reading in readings if not math.isnan(reading.value)]
     first_at: dict[float, Reading] = {}
     conflicts = [reading for reading in present if first_at.setdefault(reading.time, reading).value != reading.value]
@@ -209,13 +237,12 @@ def check_single_series(name: str, readings: Sequence[Reading], hint: str) -> No
                 f"{name} may hold several series: its times begin again in line {restart.line}",
                 hint="give each series its own column or file, or sort the rows if they are one series",
             )
-        return
-    example = conflicts[0]
-    cause = f"lines {first_at[example.time].line} and {example.line} have different values for {example.time_text}"
+        return None
+    repeated = RepeatedTimes(first_at[conflicts[0].time], conflicts[0], len(conflicts))
     is_stray = len(conflicts) <= _STRAY_REPEAT_SHARE * len(present)
     if not is_stray and not _is_end_of_summer_time(sorted(reading.time for reading in conflicts), sorted(first_at)):
-        raise UsageError(f"{name} may hold several series, or its times were rounded: {cause}", hint=hint)
-    print_note(sanitize(f"note: {name}: {cause}, as when clocks go back. Repeated times: {len(conflicts):,}."))
+        raise UsageError(f"{name} may hold several series, or its times were rounded: {repeated.example}", hint=hint)
+    return repeated
 
 
 def _is_end_of_summer_time(repeated: Sequence[float], times: Sequence[float]) -> bool:

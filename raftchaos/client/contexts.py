@@ -8,17 +8,15 @@ from __future__ import annotations
 import itertools
 import json
 import os
-from collections.abc import Set
+from collections.abc import Callable, Set
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
-from raftchaos.cli.options import is_peer_named
 from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, Unreachable, UsageError
-from raftchaos.common.network.address import HTTP_PREFIX, parse_peers
+from raftchaos.common.network.address import AUTO_PEER, HTTP_PREFIX, PEER_VARIABLE, is_peer_named, parse_peers
 from raftchaos.common.system.files import absolute_path, write_atomically
 
 if TYPE_CHECKING:
@@ -118,19 +116,23 @@ def require_addresses(peers: str) -> list[str]:
     return parsed
 
 
-def local_address() -> str:
+type ProjectPeerFinder = Callable[[], str | None]
+"""Returns the address of the current project's peer, or None if that is not running."""
+
+
+def local_address(find_project_peer: ProjectPeerFinder) -> str:
     """Return the address of the user's running peer. Among several, that of the current project is preferred."""
     from raftchaos.common.identity.unix_socket import choose_peer, local_peers
 
     peers = local_peers()
     if len(peers) > 1:
-        from raftchaos.cli.peers.project import running_project_peer
-
-        return running_project_peer() or choose_peer(peers)
+        return find_project_peer() or choose_peer(peers)
     return choose_peer(peers)
 
 
-def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[list[str], Credentials | None]:
+def credentials_for(
+    peer_option: str, find_project_peer: ProjectPeerFinder, *, allow_fallback: bool = True
+) -> tuple[list[str], Credentials | None]:
     """Return the addresses to call and the credentials to use, given the value of `--peer`.
 
     The credentials come from the first of these sources that applies:
@@ -157,7 +159,7 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
     may_fall_back = allow_fallback and peer_option == AUTO_PEER
     token = os.environ.get(TOKEN_VARIABLE, "")
     logins = read_contexts()
-    peers = require_addresses(peer_option) if is_peer_named(peer_option) else [local_address()]
+    peers = require_addresses(peer_option) if is_peer_named(peer_option) else [local_address(find_project_peer)]
     login = next((candidate for candidate in logins.values() if set(peers) & set(candidate.peers)), None)
     if token:
         has_ca_fingerprint = "@" in token  # Such a token ends with the fingerprint of the cluster's CA.

@@ -12,7 +12,6 @@ import math
 from statistics import median
 from typing import Final
 
-from raftchaos.cli.series.prometheus_server import FEWER_SERIES_HINT
 from raftchaos.common.errors import UsageError
 from raftchaos.measurements.probe_failures import MonitoringFailed, QueryRejected
 from raftchaos.probes.access.interface import ProbeUnavailableError
@@ -41,6 +40,9 @@ _MAX_SERIES: Final = 100  # Four weeks of this many fit into a response.
 
 Readings = list[tuple[float, float]]
 """Pairs of a time, in seconds since the epoch, and a value."""
+
+
+FEWER_SERIES_HINT: Final = "select fewer series by their labels, or combine them with sum by (...) or max by (...)"
 
 
 async def read_series(

@@ -6,17 +6,18 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cli import AUTO_PEER
-from raftchaos.cli.peers.contexts import TOKEN_VARIABLE, Login, write_context
-from raftchaos.cli.peers.other_members import call_peer_or_members, find_stopped_peer
 from raftchaos.client.api_client import Client
+from raftchaos.client.contexts import TOKEN_VARIABLE, Login, write_context
+from raftchaos.client.other_members import MemberFallback
 from raftchaos.common.errors import Unreachable
 from raftchaos.common.identity.address_book import AddressBook, TlsFiles, write_address_book
 from raftchaos.common.identity.certificates import CertificateAuthority, certificate_to_pem, key_to_pem
 from raftchaos.common.identity.local_data_dirs import remember_data_dir
 from raftchaos.common.identity.unix_socket import server_socket_path
+from raftchaos.common.network.address import AUTO_PEER
 
 MEMBER = "192.0.2.2:7481"
+FALLBACK = MemberFallback(find_project_peer=lambda: None, on_damaged_book=lambda _: None, on_fallback=lambda _: None)
 
 
 @pytest.fixture
@@ -53,7 +54,7 @@ def addresses_called_instead() -> list[str]:
     async def list_addresses(client: Client) -> list[str]:
         return list(client.peers)
 
-    return call_peer_or_members(AUTO_PEER, get_no_response, list_addresses)[0]
+    return FALLBACK.call_peer_or_members(AUTO_PEER, get_no_response, list_addresses)[0]
 
 
 def test_the_members_of_a_stopped_peer_stand_in_for_its_cluster(authority: CertificateAuthority) -> None:
@@ -77,5 +78,5 @@ def test_a_command_without_a_peer_means_only_the_permanent_one(tmp_path: Path, a
     remember_data_dir(data_dir)
     book = AddressBook(node="single", address=address, socket=str(server_socket_path(address)), members={}, tls=None)
     write_address_book(data_dir, book)
-    assert (find_stopped_peer(AUTO_PEER) is not None) == is_found
-    assert find_stopped_peer("127.0.0.1:1") is None
+    assert (FALLBACK.find_stopped_peer(AUTO_PEER) is not None) == is_found
+    assert FALLBACK.find_stopped_peer("127.0.0.1:1") is None

@@ -14,9 +14,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from raftchaos.cli.csv_input.cells import CellError
-from raftchaos.cli.csv_input.numbers import is_number
-from raftchaos.cli.csv_input.times import is_date, is_time_of_day
+from raftchaos.analytics.inputs.csv_files.cells import CellError
+from raftchaos.analytics.inputs.csv_files.numbers import is_number
+from raftchaos.analytics.inputs.csv_files.times import is_date, is_time_of_day
 
 MAX_CELLS: Final = 10_000_000
 _SEPARATORS: Final = "\t;|,"

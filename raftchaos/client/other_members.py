@@ -13,10 +13,8 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from raftchaos.cli.options import is_peer_named
-from raftchaos.cli.peers.contexts import Login, credentials_for, read_contexts
-from raftchaos.cli.views.output import print_note
 from raftchaos.client.api_client import Client
+from raftchaos.client.contexts import Login, ProjectPeerFinder, credentials_for, read_contexts
 from raftchaos.client.endpoints import Credentials
 from raftchaos.client.messages.cluster import ClusterStatus
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
@@ -24,7 +22,7 @@ from raftchaos.common.errors import HostEnvironmentError, OutcomeUnknown, Raftch
 from raftchaos.common.identity import unix_socket
 from raftchaos.common.identity.address_book import AddressBook, read_address_book
 from raftchaos.common.identity.local_data_dirs import is_in_default_folder, local_data_dirs
-from raftchaos.common.network.address import HTTP_PREFIX
+from raftchaos.common.network.address import HTTP_PREFIX, is_peer_named
 from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
 
 _STATUS_TIMEOUT_SECONDS: Final = 3.0
@@ -40,6 +38,13 @@ class AbsentPeer(NamedTuple):
     is_running: bool
     """Whether the peer is frozen rather than down."""
 
+    @property
+    def situation(self) -> str:
+        """The reason for calling other members, in words."""
+        return (
+            f"the peer {self.book.node} of this machine {'does not respond' if self.is_running else 'is not running'}"
+        )
+
 
 class OtherNodes(NamedTuple):
     """What is known about the faults of the other members of this machine's clusters."""
@@ -47,16 +52,19 @@ class OtherNodes(NamedTuple):
     faults: list[UnconfirmedFault]
     unknown: list[str]
     """The names of the members about which no peer of this machine could be asked."""
+    damaged_books: list[RaftchaosError]
+    """The error for each address book that could not be read."""
 
 
 def ask_about_other_nodes(data_dirs: Iterable[Path]) -> OtherNodes:
     """Ask the running peers of these data directories about the faults on all nodes but their own."""
     books = []
+    damaged_books = []
     for data_dir in data_dirs:
         try:
             book = read_address_book(data_dir)
         except RaftchaosError as error:
-            print_note(f"warning: {error.message}")
+            damaged_books.append(error)
             continue
         if book is not None:
             books.append(book)
@@ -78,7 +86,7 @@ def ask_about_other_nodes(data_dirs: Iterable[Path]) -> OtherNodes:
                 for fault in status.unconfirmed_faults
                 if fault.node not in own_nodes or fault.is_node_removed
             }
-    return OtherNodes(list(faults_by_run.values()), sorted(unknown_members))
+    return OtherNodes(list(faults_by_run.values()), sorted(unknown_members), damaged_books)
 
 
 async def _status_if_running(book: AddressBook) -> ClusterStatus | None:
@@ -93,80 +101,108 @@ async def _status_if_running(book: AddressBook) -> ClusterStatus | None:
     return status if status.name == book.node else None  # Another peer may have taken the address.
 
 
-def call_peer_or_members[T](
-    peers: str,
-    call_own_peer: Callable[[], T],
-    request: Callable[[Client], Coroutine[Any, Any, T]],
-    *,
-    even_if_named: bool = False,
-) -> tuple[T, AbsentPeer | None]:
-    """Return the result of `call_own_peer`, or else that of `request` at the other members, with the absent peer.
+class MemberFallback(NamedTuple):
+    """Finds the user's peers that are absent, and calls the other members of their clusters instead."""
 
-    Args:
-        peers: The value of `--peer`.
-        even_if_named: Whether the other members also stand in for a peer of this machine that `peers` names. Otherwise
-            they are an option only if it names no peer.
-    """
-    is_named = is_peer_named(peers)
-    if is_named and not even_if_named:
-        return call_own_peer(), None
-    absent_peer = None if is_named else _absent_machine_peer()
-    if absent_peer is None:
-        try:
+    find_project_peer: ProjectPeerFinder
+    on_damaged_book: Callable[[RaftchaosError], None]
+    """Is told of each address book that cannot be read, and is therefore skipped."""
+    on_fallback: Callable[[AbsentPeer], None]
+    """Is told before the other members are called."""
+
+    def call_peer_or_members[T](
+        self,
+        peers: str,
+        call_own_peer: Callable[[], T],
+        request: Callable[[Client], Coroutine[Any, Any, T]],
+        *,
+        even_if_named: bool = False,
+    ) -> tuple[T, AbsentPeer | None]:
+        """Return the result of `call_own_peer`, or else of `request` at the other members, with the absent peer.
+
+        Args:
+            peers: The value of `--peer`.
+            even_if_named: Whether the other members also stand in for a peer of this machine that `peers` names.
+                Otherwise they are an option only if it names no peer.
+        """
+        is_named = is_peer_named(peers)
+        if is_named and not even_if_named:
             return call_own_peer(), None
-        except Unreachable, OutcomeUnknown:  # A frozen peer accepts a request, but never answers it.
-            absent_peer = _absent_peer_of_called_cluster(peers)
-            if absent_peer is None:
-                raise
-    return _call_members(absent_peer, request), absent_peer
+        absent_peer = None if is_named else self._absent_machine_peer()
+        if absent_peer is None:
+            try:
+                return call_own_peer(), None
+            except Unreachable, OutcomeUnknown:  # A frozen peer accepts a request, but never answers it.
+                absent_peer = self._absent_peer_of_called_cluster(peers)
+                if absent_peer is None:
+                    raise
+        self.on_fallback(absent_peer)
+        return _call_members(absent_peer, request), absent_peer
 
-
-def find_stopped_peer(peers: str) -> AbsentPeer | None:
-    """Return the latest stopped peer that `--peer` may mean, if its data is not in the default folder."""
-    addresses = {text.strip().removeprefix(HTTP_PREFIX) for text in peers.split(",")}
-    for peer in _own_peers():
-        address = peer.book.address
-        is_meant = address in addresses if is_peer_named(peers) else unix_socket.is_machine_address(address)
-        if is_meant and not peer.is_running and not is_in_default_folder(peer.data_dir):
-            return peer
-    return None
-
-
-def _absent_machine_peer() -> AbsentPeer | None:
-    """Return the peer of this machine if it was killed or is frozen. A temporary peer does not replace it."""
-    permanent_peers = [peer for peer in unix_socket.local_peers() if not peer.is_temporary]
-    if len(permanent_peers) > 1:
-        return None
-    for peer in _peers_with_members():
-        if peer.is_running:
-            if _is_frozen(peer.book.address):
+    def find_stopped_peer(self, peers: str) -> AbsentPeer | None:
+        """Return the latest stopped peer that `--peer` may mean, if its data is not in the default folder."""
+        addresses = {text.strip().removeprefix(HTTP_PREFIX) for text in peers.split(",")}
+        for peer in self._own_peers():
+            address = peer.book.address
+            is_meant = address in addresses if is_peer_named(peers) else unix_socket.is_machine_address(address)
+            if is_meant and not peer.is_running and not is_in_default_folder(peer.data_dir):
                 return peer
-        elif not permanent_peers and unix_socket.is_killed_machine_peer(peer.book.address):
-            return peer
-    return None
+        return None
 
+    def _absent_machine_peer(self) -> AbsentPeer | None:
+        """Return the peer of this machine if it was killed or is frozen. A temporary peer does not replace it."""
+        permanent_peers = [peer for peer in unix_socket.local_peers() if not peer.is_temporary]
+        if len(permanent_peers) > 1:
+            return None
+        for peer in self._peers_with_members():
+            if peer.is_running:
+                if _is_frozen(peer.book.address):
+                    return peer
+            elif not permanent_peers and unix_socket.is_killed_machine_peer(peer.book.address):
+                return peer
+        return None
 
-def _absent_peer_of_called_cluster(peers: str) -> AbsentPeer | None:
-    """Return a peer of this machine whose members may stand in for the addresses that did not respond.
+    def _absent_peer_of_called_cluster(self, peers: str) -> AbsentPeer | None:
+        """Return a peer of this machine whose members may stand in for the addresses that did not respond.
 
-    If the call went to a running peer or to a login, the user means that cluster. An old data directory of another one
-    must not lead to a report that the faults are reverted.
-    """
-    addresses = set(credentials_for(peers)[0])
-    running_addresses = addresses & {peer.address for peer in unix_socket.local_peers() if not peer.is_temporary}
-    login = next((login for login in read_contexts().values() if addresses.intersection(login.peers)), None)
+        If the call went to a running peer or to a login, the user means that cluster. An old data directory of another
+        one must not lead to a report that the faults are reverted.
+        """
+        addresses = set(credentials_for(peers, self.find_project_peer)[0])
+        running_addresses = addresses & {peer.address for peer in unix_socket.local_peers() if not peer.is_temporary}
+        login = next((login for login in read_contexts().values() if addresses.intersection(login.peers)), None)
 
-    def is_meant(peer: AbsentPeer) -> bool:
-        book = peer.book
-        if is_peer_named(peers):
-            return book.address in addresses and (login is None or _is_same_cluster(login, book))
-        if peer.is_running:
-            return False
-        if running_addresses:
-            return not running_addresses.isdisjoint(book.members.values())
-        return login is None or _is_same_cluster(login, book)
+        def is_meant(peer: AbsentPeer) -> bool:
+            book = peer.book
+            if is_peer_named(peers):
+                return book.address in addresses and (login is None or _is_same_cluster(login, book))
+            if peer.is_running:
+                return False
+            if running_addresses:
+                return not running_addresses.isdisjoint(book.members.values())
+            return login is None or _is_same_cluster(login, book)
 
-    return next(filter(is_meant, _peers_with_members()), None)
+        return next(filter(is_meant, self._peers_with_members()), None)
+
+    def _peers_with_members(self) -> Iterator[AbsentPeer]:
+        """Yield those of `_own_peers` that knew other members."""
+        return (peer for peer in self._own_peers() if peer.book.members)
+
+    def _own_peers(self) -> Iterator[AbsentPeer]:
+        """Yield this user's peers in this network namespace, the latest to change first."""
+        for data_dir in _data_dirs_by_latest_change():
+            try:
+                book = read_address_book(data_dir)
+            except HostEnvironmentError:  # The directory belongs to another user.
+                continue
+            except RaftchaosError as error:
+                self.on_damaged_book(error)
+                continue
+            if book and book.socket and unix_socket.is_own_socket(book.address, Path(book.socket)):
+                socket = Path(book.socket)
+                # A temporary peer may have taken the address.
+                is_running = unix_socket.is_listening(socket) and not unix_socket.usage_lock_path(socket).exists()
+                yield AbsentPeer(data_dir, book, is_running)
 
 
 def _is_same_cluster(login: Login, book: AddressBook) -> bool:
@@ -180,28 +216,6 @@ def _is_same_cluster(login: Login, book: AddressBook) -> bool:
         return not set(peer_authorities).isdisjoint(load_certificates(login.authorities.encode()))
     except OSError, RaftchaosError:  # The caller then reports that the login's peers did not respond.
         return False
-
-
-def _peers_with_members() -> Iterator[AbsentPeer]:
-    """Yield those of `_own_peers` that knew other members."""
-    return (peer for peer in _own_peers() if peer.book.members)
-
-
-def _own_peers() -> Iterator[AbsentPeer]:
-    """Yield this user's peers in this network namespace, the latest to change first."""
-    for data_dir in _data_dirs_by_latest_change():
-        try:
-            book = read_address_book(data_dir)
-        except HostEnvironmentError:  # The directory belongs to another user.
-            continue
-        except RaftchaosError as error:
-            print_note(f"warning: {error.message}")
-            continue
-        if book and book.socket and unix_socket.is_own_socket(book.address, Path(book.socket)):
-            socket = Path(book.socket)
-            # A temporary peer may have taken the address.
-            is_running = unix_socket.is_listening(socket) and not unix_socket.usage_lock_path(socket).exists()
-            yield AbsentPeer(data_dir, book, is_running)
 
 
 def _data_dirs_by_latest_change() -> list[Path]:
@@ -225,8 +239,6 @@ def _is_frozen(address: str) -> bool:
 
 def _call_members[T](peer: AbsentPeer, request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
     book = peer.book
-    situation = f"the peer {book.node} of this machine {'does not respond' if peer.is_running else 'is not running'}"
-    print_note(f"note: {situation}; calling the other members that it knew")
     # A peer that seems frozen may only be slow, and it may be the only one that can be reached.
     addresses = [*book.members.values(), *([book.address] if peer.is_running else [])]
 
@@ -238,7 +250,7 @@ def _call_members[T](peer: AbsentPeer, request: Callable[[Client], Coroutine[Any
         return asyncio.run(run_request())
     except (Unreachable, Unauthenticated) as error:
         raise Unreachable(
-            f"{situation}, and the other members cannot be called: {error.message}",
+            f"{peer.situation}, and the other members cannot be called: {error.message}",
             hint="start the peer again, or run this command on the machine of another member",
         ) from error
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cli.peers.local_peer import manual_start_reason
 from raftchaos.node.config import peer_settings
+from raftchaos.peer.local.background_peer import manual_start_reason
 from raftchaos.peer.local.local_peer import peer_startup_error
 
 

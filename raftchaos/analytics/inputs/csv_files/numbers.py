@@ -7,8 +7,8 @@ import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from raftchaos.cli.csv_input.cells import CellError, Column, DecimalMark
-from raftchaos.cli.csv_input.units import common_scale, expand_count
+from raftchaos.analytics.inputs.csv_files.cells import CellError, Column, DecimalMark
+from raftchaos.analytics.inputs.csv_files.units import common_scale, expand_count
 
 _MISSING: Final = re.compile(
     r"|[-\N{EN DASH}\N{EM DASH}?]+|[-+]?(?:nan|inf|infinity|∞)|n\.?/?a\.?|null|nil|none|undefined|no ?data|\\N"

@@ -11,9 +11,9 @@ import re
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
-from raftchaos.cli.csv_input.cells import CellError, Column, DateOrder, Notation
-from raftchaos.cli.csv_input.numbers import is_number, parse_numbers, proven_mark
-from raftchaos.cli.timeparse import epoch_seconds, parse_timestamp
+from raftchaos.analytics.inputs.csv_files.cells import CellError, Column, DateOrder, Notation
+from raftchaos.analytics.inputs.csv_files.numbers import is_number, parse_numbers, proven_mark
+from raftchaos.analytics.inputs.timestamps import epoch_seconds, parse_timestamp
 
 _MAX_TIME_CHARS: Final = 100
 _CLOCK: Final = re.compile(

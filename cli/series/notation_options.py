@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from raftchaos.cli.csv_input.cells import DateOrder, DecimalMark, Notation
+from raftchaos.analytics.inputs.csv_files.cells import DateOrder, DecimalMark, Notation
 
 
 def notation_options(command: Callable[..., None]) -> Callable[..., None]:

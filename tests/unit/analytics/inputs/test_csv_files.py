@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import csv
 import io
-import json
 import math
 import random
 from collections.abc import Callable
@@ -13,12 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cli.csv_input import series as series_module
-from raftchaos.cli.csv_input import table
-from raftchaos.cli.csv_input.cells import Notation
-from raftchaos.cli.csv_input.series import check_single_series, read_file
+from raftchaos.analytics.inputs.csv_files import series as series_module
+from raftchaos.analytics.inputs.csv_files import table
+from raftchaos.analytics.inputs.csv_files.cells import Notation
+from raftchaos.analytics.inputs.csv_files.series import check_single_series, read_csv
 from raftchaos.common.errors import UsageError
-from tests.support.cli import CliResult
 
 type Reader = Callable[..., dict[str, list[tuple[float, float]]]]
 
@@ -68,7 +66,7 @@ def read(tmp_path: Path) -> Reader:
         file = tmp_path / "a.csv"
         file.write_bytes(content if isinstance(content, bytes) else content.encode())
         readings = {}
-        for series in read_file(str(file), notation or Notation()):
+        for series in read_csv(io.BytesIO(file.read_bytes()), str(file), notation or Notation()).series:
             check_single_series(series.name, series.readings, "")
             pairs = [(reading.time, reading.value) for reading in series.readings if not math.isnan(reading.value)]
             readings[series.name.removeprefix(str(file)).removeprefix(": ")] = sorted(pairs)
@@ -216,12 +214,6 @@ def test_options_decide_what_the_file_leaves_open(read: Reader) -> None:
     assert read(text, Notation("dmy", ",")) == {"": [(T0 + 21 * 86_400, 1.234)]}
 
 
-def test_the_hour_that_repeats_in_autumn_is_no_second_series(read: Reader, capsys: pytest.CaptureFixture[str]) -> None:
-    minutes = [*range(0, 180, 5), *range(120, 360, 5)]
-    read("time,value\n" + "".join(f"2026-10-25 {at // 60}:{at % 60:02},{row}\n" for row, at in enumerate(minutes)))
-    assert "clocks go back" in capsys.readouterr().err
-
-
 def test_limits(read: Reader, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(UsageError, match="at most 100 series"):
         read("1," * 102)
@@ -233,19 +225,3 @@ def test_limits(read: Reader, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(series_module, "MAX_FILE_BYTES", 10)
     with pytest.raises(UsageError, match="more than 10 bytes"):
         read("1,2\n" * 3)
-
-
-def test_each_column_gets_a_result_in_any_order_of_rows(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
-    rng = random.Random(1)
-    rows = [
-        f"{T0 + 3600 * hour:.0f},{hour + rng.random():.2f},{180 if hour == 290 else rng.gauss(100, 1):.2f}\n"
-        for hour in reversed(range(300))
-    ]
-    file = tmp_path / "disks.csv"
-    file.write_text('"Time","used","load"\n' + "".join(rows))
-    trends = json.loads(raftchaos("analytics", "trend", str(file), "-o", "json").out)["series"]
-    assert [entry["trend"]["metric"] for entry in trends] == [f"{file}: used", f"{file}: load"]
-    assert trends[0]["trend"]["direction"] == "increasing"
-    scores = list(csv.DictReader(raftchaos("analytics", "detect", str(file)).out.splitlines()))
-    spike = scores[300 + 9]
-    assert (spike["series"], spike["value"], float(spike["anomaly_score"]) >= 0.5) == (f"{file}: load", "180.00", True)

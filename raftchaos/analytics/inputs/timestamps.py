@@ -1,0 +1,30 @@
+"""Parses timestamps: ISO 8601, or a number since the epoch."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+
+_MAX_EPOCH_SECONDS = 1e11
+"""The threshold above which a number is read in the next smaller unit.
+
+As seconds, this value is in the year 5138. As milliseconds, it is in 1973.
+"""
+
+
+def parse_timestamp(text: str) -> float:
+    """Parse a timestamp into seconds since the epoch. The default time zone is UTC. Raises `ValueError`."""
+    try:
+        number = float(text)
+    except ValueError:
+        moment = datetime.fromisoformat(f"{text}-01" if re.fullmatch(r"\d{4}-\d\d", text) else text)
+        return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
+    return epoch_seconds(number)
+
+
+def epoch_seconds(number: float) -> float:
+    """Convert seconds, milliseconds, microseconds or nanoseconds since the epoch into seconds. Raises `ValueError`."""
+    for per_second in (1, 1e3, 1e6, 1e9):
+        if abs(number / per_second) < _MAX_EPOCH_SECONDS:
+            return number / per_second
+    raise ValueError(number)
