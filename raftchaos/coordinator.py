@@ -6,7 +6,7 @@
         print((await task.wait()).verdict)
 
 This module is a thin layer over `Client`, which is available as `coordinator.client`. The module itself only starts and
-stops the cluster's servers, called peers, as child processes. An experiment is described by a *document* of the kind
+stops the cluster's servers, called peers, as child processes. An experiment is described by a document of the kind
 `ChaosOrchestration`.
 """
 

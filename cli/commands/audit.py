@@ -1,6 +1,6 @@
 """`raftchaos audit`: the audit trail, which records who changed the cluster's state, and with what outcome.
 
-A *caller* is a user or program that sends an API request. Each record is identified by its index in the Raft log.
+Each record is identified by its index in the Raft log.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """`raftchaos exec`: run a program whose connections go through raftchaos proxies.
 
-The proxies belong to the peer on this machine. A proxy's *upstream* is the service to which it
-forwards connections.
+The proxies belong to the peer on this machine.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """`raftchaos fault`: list fault types and active faults, and inject or revert a fault.
 
-A fault is injected as a task. Each node records how to revert its faults in a file, the *undo journal*.
+A fault is injected as a task.
 """
 
 from __future__ import annotations

@@ -1,7 +1,5 @@
 """`raftchaos node`: inspect and manage the nodes in the cluster's registry.
 
-A node is either a *voter*, which takes part in Raft elections, or an *observer*, which only receives the Raft log.
-
 If a majority of the voters is lost, `force-new-cluster` creates a new cluster from one surviving node.
 """
 

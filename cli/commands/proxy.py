@@ -1,7 +1,7 @@
 """`raftchaos proxy`: manage the proxies of one peer.
 
-A proxy relays a service's connections to one of its dependencies, the *upstream*. Network and protocol faults are
-injected into this traffic.
+A proxy relays a service's connections to one of its dependencies. Network and protocol faults are injected into this
+traffic.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """`raftchaos run`: validate experiment files, and preview, schedule or run their experiments.
 
-An experiment is submitted to a peer, where it becomes a task. An experiment's *load* is traffic that raftchaos itself
-sends to the service.
+An experiment is submitted to a peer, where it becomes a task.
 """
 
 from __future__ import annotations

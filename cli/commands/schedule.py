@@ -1,7 +1,6 @@
 """`raftchaos schedule`: manage the experiments that the cluster starts at scheduled times.
 
-A *firing* occurs whenever a schedule is due. A firing either starts a task or is skipped, in which case the reason is
-recorded.
+A firing either starts a task or is skipped, in which case the reason is recorded.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """`raftchaos status`: an overview of the cluster, as one of its peers (servers) sees it.
 
-The overview includes the Raft leader and quorum, the tasks, undelivered notifications, and any *halt*: an emergency
-stop that keeps experiments from starting.
+The overview includes the Raft leader and quorum, the tasks, undelivered notifications, and any halt.
 """
 
 from __future__ import annotations

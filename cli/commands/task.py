@@ -1,7 +1,4 @@
-"""`raftchaos task`: inspect and control tasks, which are the experiments that the cluster has accepted.
-
-A task consists of *steps*. Each step is a set of faults that are active together.
-"""
+"""`raftchaos task`: inspect and control tasks, which are the experiments that the cluster has accepted."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """`raftchaos token`: manage the tokens that grant access to a cluster.
 
-A token is issued either to a *caller* (a user or program that calls the API) or to a new peer. The peer's token, called
-a *join token*, lets it join the cluster.
+A token is issued either to a caller or, as a join token, to a new peer.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The demo's leader failover: killing the leader during an experiment, timing the recovery, and restarting the peer.
 
-The leader is one of the cluster's peers. A peer's proxies run in a child process, the *data plane*. The data plane
-survives when its parent is killed, and must then revert the fault that the peer had injected.
+The leader is one of the cluster's peers. Its data plane survives when the main process is killed, and must then revert
+the fault that the peer had injected.
 """
 
 from __future__ import annotations

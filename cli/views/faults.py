@@ -1,8 +1,7 @@
 """The catalog of faults, as `raftchaos fault types` prints it.
 
-A *scenario* is a named combination of faults. A fault's *symptom* is what the users of a service would notice, and its
-`needs` are the names of the capabilities that a machine must have to inject it. In the output, "here" means that this
-machine supports a fault or has a capability.
+A fault's *symptom* is what the users of a service would notice, and its `needs` are the names of the capabilities that
+a machine must have to inject it. In the output, "here" means that this machine supports a fault or has a capability.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The table of nodes that `raftchaos status` and `raftchaos node list` print.
 
-A run is *live* while its faults may be active. A *drained* node accepts no new runs.
+A *drained* node accepts no new runs.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The report of a scan in the terminal.
 
-A *scan* injects faults at each call that a service makes to its *dependencies*, and reports each weakness as a
-*finding*. By default, a few lines follow the findings and suspicions. `--verbose` and the report files have the rest.
+By default, a few lines follow the findings and suspicions. `--verbose` and the report files have the rest.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The *coverage* of a fault counts the requests, bytes or other units that it affected or left alone.
 
-A *part* is a line of markup or a table. A function that returns parts returns an empty list if it has nothing to show.
+A function that returns parts returns an empty list if it has nothing to show.
 """
 
 from __future__ import annotations

@@ -1,19 +1,19 @@
 """Recording and statistical analysis of a peer's traffic and host metrics.
 
 A *recording* holds event counts, latency histograms and host metrics in time buckets of bounded memory. A *metric*
-names something that can be read from it, such as `latency_p95`. Reading it yields a *series*: values at equal steps of
+names something that can be read from it, such as `latency_p95`. Reading it yields a series: values at equal steps of
 time, with NaN for gaps. Each value is called a *reading*.
 
 The layers, from the top. Each imports only from those below it:
 
-- `analyst` runs the engine in a child process of the peer, the *analyst*.
+- `analyst` runs the engine in a child process of the peer.
 - `objectives` assesses the series of the PromQL queries that are assigned to a peer.
 - `engine` is the facade that offers all analyses for one recording.
 - `external` analyzes readings from a file or from Prometheus, which `inputs` reads.
 - `incident_detector` runs the detectors of anomalies on each completed minute of a recording.
 - `insights` compares forecasts with limits, and recommends what to do.
 - `history` reads a metric without the injected faults, and `analyses` decomposes and forecasts it.
-- `anomalies` has online detectors that emit *signals*, and groups the signals into *incidents*.
+- `anomalies` has online detectors that emit signals, and groups the signals into incidents.
 - `impact` estimates the impact of an experiment, with confidence intervals.
 - `trends` tests for trends and finds change points.
 - `forecasts` decomposes a series with STL and forecasts it with ARIMA.

@@ -1,8 +1,8 @@
 """`AdvancedAnalyticsEngine`, the facade for anomalies, trends, forecasts, impact and health of one recording.
 
-A *recording* (`ChaosAnalytics`) stores the metrics at several resolutions, and keeps the finer ones for a shorter time.
-This module selects the time range and the *step* (the seconds per value) to read, and passes the resulting series to
-the subpackages that do the statistics.
+A recording (`ChaosAnalytics`) stores the metrics at several resolutions, and keeps the finer ones for a shorter time.
+This module selects the time range and the step to read, and passes the resulting series to the subpackages that do the
+statistics.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Runs the anomaly detectors once on each completed minute of a recording, and collects their incidents.
 
-A *recording* (`ChaosAnalytics`) stores the history of all metrics. A *step* is the time that one value covers: ten
-seconds for the cascade detector, and a minute for all others. A detector emits a *signal* for each anomalous step.
-Consecutive signals of the same kind form an *incident*, which the API calls an anomaly.
+Steps last ten seconds for the cascade detector, and a minute for all others.
 """
 
 from __future__ import annotations

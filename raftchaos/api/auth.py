@@ -1,8 +1,5 @@
 """Authentication and role-based authorization of API requests.
 
-The cluster's state lists each member peer as a node. A *caller* is the user, program or other peer that sends a request
-to this peer.
-
 `Guard` wraps every handler. It identifies the caller by a bearer token, by a TLS client certificate, or, on the Unix
 socket, by the OS user of the connecting process. It then checks the caller's role, and rejects addresses with too many
 failed authentications. It also protects against cross-site requests and DNS rebinding. Finally, it runs the handler

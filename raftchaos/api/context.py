@@ -1,7 +1,4 @@
-"""The context that every handler receives, and helpers to read the state, await writes and build responses.
-
-The *envelope* of a response gives the Raft index of this peer's state, and says whether that may be stale.
-"""
+"""The context that every handler receives, and helpers to read the state, await writes and build responses."""
 
 from __future__ import annotations
 

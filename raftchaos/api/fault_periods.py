@@ -1,7 +1,4 @@
-"""Finds the periods in which the faults of tasks were active. The analysis of a task's impact uses these periods.
-
-A run is *granted* when the cluster's leader allows it to inject its faults, and *active* once it has injected them.
-"""
+"""Finds the periods in which the faults of tasks were active. The analysis of a task's impact uses these periods."""
 
 from __future__ import annotations
 

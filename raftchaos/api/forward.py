@@ -1,6 +1,6 @@
 """Forwarding of requests that only one node can serve, such as requests about that node's proxies.
 
-A *node* is a member of the cluster. Each node runs its own API server.
+Each node runs its own API server.
 """
 
 from __future__ import annotations

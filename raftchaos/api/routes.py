@@ -1,6 +1,6 @@
 """The table of all API routes, with their required roles and the descriptions of their query parameters.
 
-A *season* is a periodic pattern in a metric, such as a daily cycle. Routes with `Role.OPEN` need no credentials.
+Routes with `Role.OPEN` need no credentials.
 """
 
 from __future__ import annotations

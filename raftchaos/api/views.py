@@ -1,7 +1,4 @@
-"""Conversion of the peer's state into the API's response types, without side effects.
-
-A run is *live* while its faults may be active. An *observer* is a node that receives the Raft log but does not vote.
-"""
+"""Conversion of the peer's state into the API's response types, without side effects."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 A seccomp filter suspends each `connect()` of a command and its descendants. The *supervisor*, a small process that is
 the command's parent, connects the caller's socket to a proxy or lets the call proceed. The *router* runs in the process
 that started the command. It tells the supervisor where each *destination* (the address given to `connect()`) leads. A
-destination that gets a proxy is a *dependency*; any other is *untouched*. DESIGN.md gives the reasons.
+destination that gets a proxy is a dependency; any other is *untouched*. DESIGN.md gives the reasons.
 
 In the process that starts the command:
 

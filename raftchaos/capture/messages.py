@@ -1,4 +1,4 @@
-"""The messages between a supervisor and the process that started it, its *client*."""
+"""The messages between a supervisor and the process that started it, its client."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """The supervisor: the process that starts a command, responds to its `connect()` calls, and stops its descendants.
 
 It is a child subreaper, so even a daemon that detaches remains its descendant. It exits when it has no descendants
-left, unless the command is to be repeated. If its *client* (the process that started it) dies, a foreground
-command continues with direct connections, and any other command is stopped.
+left, unless the command is to be repeated. If its client dies, a foreground command continues with direct connections,
+and any other command is stopped.
 
     python -m raftchaos.capture.supervisor start CHANNEL_FD BACKUP_FD
     python -m raftchaos.capture.supervisor succeed BACKUP_FD

@@ -1,4 +1,4 @@
-"""The client's methods that query the *analyst*, the child process that records and analyzes a peer's metrics."""
+"""The client's methods that query a peer's analyst."""
 
 from __future__ import annotations
 

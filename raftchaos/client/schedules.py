@@ -1,7 +1,4 @@
-"""The client's methods for schedules and freezes.
-
-A *schedule* starts tasks automatically, and a *freeze* is a period in which no new tasks may start.
-"""
+"""The client's methods for schedules and freezes."""
 
 from __future__ import annotations
 

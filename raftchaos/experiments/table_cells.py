@@ -1,6 +1,6 @@
 """The dependency table: how a service fared under each kind of fault at each of its dependencies.
 
-Each *cell* is the result of one experiment, whose annotations say where it belongs. `raftchaos init --service` writes
+Each cell is the result of one experiment, whose annotations say where it belongs. `raftchaos init --service` writes
 such experiments, and `raftchaos.dependency_table` derives the cells from their reports.
 """
 

@@ -1,14 +1,8 @@
 """The interface that every fault type implements.
 
-A fault injects and reverts itself on one *target*, such as a process or a proxy. The *effect* of an injection is a set
-of counters that record what it did.
-
-A fault may stay active only until the node's *lease* ends. The end of the lease is a deadline in seconds of
+A fault may stay active only until the node's lease ends. The end of the lease is a deadline in seconds of
 CLOCK_BOOTTIME, and the cluster keeps extending it. The *executor* (`raftchaos.faults.runtime.executor`) handles leases,
-pulses (switching a fault on and off) and retries, so a fault does not deal with them unless it opts in.
-
-A peer consists of a main process and child processes. The children include the *data plane*, which runs the proxies,
-and the *reaper*, a watchdog that reverts faults when the main process cannot.
+pulses and retries, so a fault does not deal with them unless it opts in.
 """
 
 from __future__ import annotations

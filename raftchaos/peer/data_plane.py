@@ -1,11 +1,8 @@
 """Builds the components that affect other programs: the proxies, the fault executor, and the reaper.
 
-A peer's proxies run in a child process, the *proxy process*.
-
 Lease renewals are forwarded to the proxy process, which enforces the lease's expiry by itself.
 
-The *agent* decides which faults should be active on this peer. *Toxics* are proxy faults that clients create through
-the toxiproxy-compatible API.
+Toxics are the faults of the toxiproxy-compatible API.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Runs the main process of a peer: its event loop, its signal handling, and its graceful shutdown.
 
-`raftchaos.peer.start` has already locked the data directory and started the *reaper*, the watchdog process
-that reverts all faults if the main process dies.
+`raftchaos.peer.start` has already locked the data directory and started the reaper.
 """
 
 from __future__ import annotations

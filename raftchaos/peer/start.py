@@ -1,8 +1,7 @@
 """The entry point of a peer, which locks the data directory and starts the reaper before anything else.
 
-The *reaper* is the watchdog process that reverts the faults left behind by a dead peer. It starts before the rest of
-the peer's modules are imported, because importing them takes seconds on a slow machine, and leftover faults should not
-stay active that long.
+The reaper starts before the rest of the peer's modules are imported, because importing them takes seconds on a slow
+machine, and leftover faults should not stay active that long.
 """
 
 from __future__ import annotations

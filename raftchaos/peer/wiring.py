@@ -1,8 +1,7 @@
 """Creates all components of a peer, connects them, and starts and stops them in the right order.
 
-The *agent* decides which faults should be active on this peer. It may keep them active only while the peer holds a
-*lease*, a time-limited permission from the leader. The *data plane* groups the proxies, the fault executor and the
-reaper. *Toxics* are faults that were created through the toxiproxy-compatible API.
+Here the data plane groups the proxies, the fault executor and the reaper. Toxics are the faults of the
+toxiproxy-compatible API.
 """
 
 from __future__ import annotations

@@ -1,10 +1,7 @@
 """Probes and load generation, which run in sandboxed child processes of a peer.
 
-A *probe* is a repeated check of a service, such as an HTTP request. A *prober* is the object that runs one probe.
-The result of a check is passed, failed or *unknown*; an unknown result says
-nothing about the service. A *load* sends requests at a constant rate. A *write audit* makes a load write numbered
-records, and reads them back after an experiment's faults have ended. This package only measures; the cluster's leader
-evaluates the results.
+A *prober* is the object that runs one probe. The result of a check is passed, failed or *unknown*; an unknown result
+says nothing about the service. This package only measures; the cluster's leader evaluates the results.
 
 The child processes parse untrusted responses, so their sandbox forbids them to open files or sockets. They request
 files and sockets from *helper* processes, through a remote procedure call client named the *broker*.

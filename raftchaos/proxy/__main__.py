@@ -1,4 +1,4 @@
-"""The entry point of the *data plane*, the process that runs all proxies of a node.
+"""The entry point of the data plane.
 
 The node's main process starts the data plane as `python -m raftchaos.proxy` and sends it requests through a control
 socket. Users do not start it themselves.

@@ -1,4 +1,4 @@
-"""The main loop of the *analyst*, the child process that records and analyzes metrics.
+"""The main loop of the analyst.
 
 The loop handles messages from its parent, the main process of raftchaos. It also sends a report to the main
 process every second.

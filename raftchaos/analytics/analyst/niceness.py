@@ -1,4 +1,4 @@
-"""Sets the CPU priority of the *analyst*, the child process that records and analyzes metrics.
+"""Sets the CPU priority of the analyst.
 
 The priority is low during background work. It is normal while a query is pending, because users need the answers most
 when the host is busy, and while a new process starts because of readings that may need a warning.

@@ -2,9 +2,8 @@
 
 This module has the analyst's logic, and the module `loop` connects that logic to the peer's main process.
 
-The *recording* is the stored history of all metrics. An *insight* is a forecast compared with a limit. An *incident*
-is a period of anomalous values, and is represented by an `Anomaly`. An anomaly is *expected* if active faults explain
-it.
+An *insight* is a forecast compared with a limit. An incident is represented by an `Anomaly`. An anomaly is *expected*
+if active faults explain it.
 """
 
 from __future__ import annotations

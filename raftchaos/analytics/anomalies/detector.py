@@ -1,7 +1,6 @@
 """A general-purpose anomaly detector for any single metric. It works online and in bounded memory.
 
-A *reading* is one value of the metric. A *surprise* is -log10 of a tail probability (see `tail_score`). Each reading
-gets three surprises, one for each way of being unusual:
+Each reading gets three surprises (see `tail_score`), one for each way of being unusual:
 
 - *season*: the reading is far from the median for this time of day, or for this time of week if the weekly median has
   been more accurate. The difference from that median is the *residual*. The last 2, 4 and 8 residuals are averaged, so

@@ -1,8 +1,8 @@
 """Groups the signals of detectors into incidents, and records which injected faults explain them.
 
-A *signal* is a detector's report that one time step was anomalous. An *incident* is a sequence of signals with the same
-type, metric, node and service; the API calls it an `Anomaly`. One event usually shows in the metric of a proxy and
-in those of its endpoints. Their signals form a single incident, which lists the metrics in `affected`.
+The signals of an incident (an `Anomaly` in the API) have the same type, metric, node and service. One event usually
+shows in the metric of a proxy and in those of its endpoints. Their signals form a single incident, which lists the
+metrics in `affected`.
 """
 
 from __future__ import annotations

@@ -4,12 +4,12 @@ The detector works on logarithms, because changes in latency are multiplicative.
 latency minus the usual log latency. The usual value is the median for the same quarter hour of the day and the two
 adjacent quarter hours, with the last 30 readings of each. On the first day, it is the median of the last hour instead.
 
-The residuals are averaged over the last 1, 3 and 10 minutes. Each of these means gets a *surprise*, -log10 of its tail
-probability (see `tail_score`). The largest surprise decides whether there is an alarm.
+The residuals are averaged over the last 1, 3 and 10 minutes. Each of these means gets a surprise (see `tail_score`).
+The largest surprise decides whether there is an alarm.
 
-The *baseline* consists of the usual latency and the history of the means. It is not updated during an alarm, so a
-second incident is as surprising as the first. Once an alarm has lasted an hour, the detector starts to learn the new
-latency as the usual one.
+The baseline consists of the usual latency and the history of the means. It is not updated during an alarm, so a second
+incident is as surprising as the first. Once an alarm has lasted an hour, the detector starts to learn the new latency
+as the usual one.
 """
 
 from __future__ import annotations

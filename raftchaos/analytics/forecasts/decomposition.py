@@ -1,7 +1,6 @@
 """Splits a series into trend, seasonal components and remainder with STL and MSTL of statsmodels.
 
-STL is the seasonal-trend decomposition using LOESS, and MSTL extends it to several seasons. A *season* repeats every
-*period* steps. Each repetition is a *cycle*, and a position within the cycle is a *phase*.
+STL is the seasonal-trend decomposition using LOESS, and MSTL extends it to several seasons.
 """
 
 from __future__ import annotations

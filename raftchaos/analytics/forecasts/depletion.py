@@ -3,10 +3,10 @@
 This is the only such estimate for disks, memory, connections and other amounts that build up. It fits no model, and
 takes about a millisecond for two weeks of readings. Its principle is to expect only what has happened repeatedly.
 
-1. **Only the high-water mark counts**; see the module `peaks`. The *headroom* is its distance to the limit.
+1. **Only the high-water mark counts**; see the module `peaks`. Its distance to the limit is the headroom.
 2. **The pace is the mean rise of the mark without its steepest part** (a trimmed mean). Steady growth and nightly
    imports keep their pace, whereas a single step or a download has none.
-3. **The pace is that of the whole history, unless it has changed.** A *regime* begins where the mark starts to rise
+3. **The pace is that of the whole history, unless it has changed.** A new regime begins where the mark starts to rise
    faster, or more slowly, than it ever has for that long. So a new leak is judged by its own minutes, and one more
    burst on a disk that grows in bursts by all of them.
 4. **No rise is continued for more than three times as long as it has lasted.** A regime that is too young for that can

@@ -1,6 +1,6 @@
 """The forecasting model: a seasonal decomposition, plus ARIMA for the seasonally adjusted series.
 
-A *period* is the length of a season in steps, and the *horizon* is the number of steps to forecast.
+Periods and the horizon are numbers of steps.
 
 Several days of readings at short steps get the model of the module `aggregated`, and all other series `StlArimaModel`.
 With one period, its result equals that of statsmodels' `STLForecast`. That class is not used because it supports only

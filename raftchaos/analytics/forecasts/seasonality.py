@@ -1,8 +1,5 @@
 """Detects the periods of a series, which seasonal decomposition (STL) needs as input.
 
-A *season* is a pattern that repeats every *period* steps. Each repetition is a *cycle*, and a position within the cycle
-is a *phase*.
-
 Candidate periods come from the calendar, the periodogram and the autocovariance. Each must pass a significance test: an
 F test detects a season that is a smooth curve, and a binomial test one that consists of a short event, such as a
 nightly job. A pattern also repeats at every multiple of its period, so the shortest period that explains it is

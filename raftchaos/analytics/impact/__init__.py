@@ -1,8 +1,8 @@
 """Estimates the impact of an experiment on latency and errors, with confidence intervals.
 
-A fault can apply to a random sample of requests, the *sampled group*. The other requests form the *control group*, and
-the impact is the difference between the two groups. Without a control group, the impact is estimated from the metric's
-values before, during and after the fault. The time before the fault is the *baseline*.
+A fault can apply to a random sample of requests, the *sampled group*. The impact is the difference between that group
+and the control group. Without a control group, the impact is estimated from the metric's values before, during and
+after the fault.
 
 - `estimate` has both estimators. Start reading there.
 - `control_groups` stores the sampled group and the control group, second by second.

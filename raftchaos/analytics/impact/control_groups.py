@@ -1,7 +1,4 @@
-"""Stores, second by second, the results of the sampled requests and of the control group.
-
-A fault can apply to a random sample of the requests, the *sampled group*. The other requests form the *control group*.
-"""
+"""Stores, second by second, the results of the sampled requests and of the control group."""
 
 from __future__ import annotations
 

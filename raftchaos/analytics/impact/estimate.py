@@ -1,7 +1,7 @@
 """Estimates the impact of an experiment from its control group, or else from the time before and after the fault.
 
-A fault can apply to a random sample of the requests. The other requests form the *control group*. Both groups run at
-the same time, so any other influence affects both, and the difference between them is the fault's effect.
+A fault can apply to a random sample of the requests. The other requests form the control group. Both groups run at the
+same time, so any other influence affects both, and the difference between them is the fault's effect.
 
 Without a control group, the metric is regressed on a constant, a linear trend, and indicators for "during" and "after"
 the fault. This is an interrupted time series analysis (Bernal, Cummins & Gasparrini 2017, *Int. J. Epidemiology* 46).

@@ -2,7 +2,7 @@
 
 A metric's *level* is its value without the noise of single readings. Its *regime* is the latest stretch of readings
 that one straight line describes. Its *headroom* is the distance to a limit, and a *crossing* is the time at which it is
-expected to pass that limit. A *resource*, such as a disk, can run out, whereas a *load* rises and recedes by itself.
+expected to pass that limit. A resource, such as a disk, can run out, whereas a load rises and recedes by itself.
 
 - `thresholds` derives a metric's limits from its objective or its history.
 - `metric_model` fits the forecast and the seasons of a metric's whole history, which takes seconds.

@@ -1,8 +1,7 @@
 """Ring buffers of time buckets. Their memory use is bounded, regardless of the events that are recorded.
 
-A *ring* holds the newest buckets of one resolution, as in RRDtool. A *time bucket* holds the event counts, latency
-histograms and gauges of one step of time. Each counter, such as the errors of one endpoint, is a *column* with one
-value per bucket; see the module `columns`. The bound on memory holds for any number, order and timestamps of events.
+Each counter, such as the errors of one endpoint, has one value per bucket; see the module `columns`. The bound on
+memory holds for any number, order and timestamps of events.
 """
 
 from __future__ import annotations

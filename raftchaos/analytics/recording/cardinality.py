@@ -1,7 +1,5 @@
 """Limits on cardinality: how many distinct names are counted, and which endpoints get their own histograms.
 
-A *dimension* is an attribute by which events are counted, such as endpoint or node. A *name* is one of its values.
-
 `BusiestEndpoints` selects the top endpoints by exponentially decayed event counts. `NameTable` maps the names of one
 dimension to a bounded range of integer IDs. Once all IDs are taken, further names are counted together as OTHER.
 """

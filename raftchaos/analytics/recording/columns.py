@@ -1,8 +1,7 @@
-"""The layout of the counters that are kept for each interval of time. A *column* is the index of one counter.
+"""The layout of the counters that are kept for each interval of time. A column is identified by its index.
 
-A *dimension* is an attribute by which events are counted, such as endpoint or status, and a *name* is one of its
-values. Each name has two columns: one for its events and one for its errors. A dimension holds a limited number of
-names. Any further names are counted together under the catch-all name OTHER, which has the dimension's first two
+Each name of a dimension has two columns: one for its events and one for its errors. A dimension holds a limited number
+of names. Any further names are counted together under the catch-all name OTHER, which has the dimension's first two
 columns.
 """
 

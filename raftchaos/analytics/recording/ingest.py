@@ -1,14 +1,13 @@
 """Converts incoming events into increments of the stored counters and latency histograms.
 
-The input is either a *batch* of individual events or a *traffic bucket*, which holds counts from the proxy process. An
-*increment* is what such input adds to the metrics of one time interval. It is computed once, and then applied to the
-stored metrics at every time resolution.
+The input is either a batch of individual events or a traffic bucket. An *increment* is what such input adds to the
+metrics of one time interval. It is computed once, and then applied to the stored metrics at every time resolution.
 
-Each counter is a *column*. Each latency histogram is a *row*: row 0 covers all events, and each proxy and
-each of the busiest endpoints has a row of its own.
+Each latency histogram is a *row*: row 0 covers all events, and each proxy and each of the busiest endpoints has a row
+of its own.
 
-Events are counted by *dimensions*, such as endpoint or status. A *name* is a value of a dimension, and has an integer
-ID. The ID `NO_NAME` (-1) means that an event has no value. All names beyond a dimension's capacity share the ID 0.
+Each name of a dimension has an integer ID. The ID `NO_NAME` (-1) means that an event has no value. All names beyond a
+dimension's capacity share the ID 0.
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
 """The latency histograms of one ring: dense arrays for the time buckets being written, compressed for the rest.
 
-A *ring* is a circular buffer of *time buckets*. Each time bucket covers one interval of time and is identified by a
-*number*. It is *open* while it is being written, and *packed* (compressed) otherwise. Time buckets are unrelated to
+A time bucket is *open* while it is being written, and *packed* (compressed) otherwise. Time buckets are unrelated to
 *histogram buckets*, each of which covers a range of latencies.
 
-A histogram's *owner* is the serial number of the endpoint whose latencies it holds, or that of a proxy plus
+A histogram's owner is the serial number of the endpoint whose latencies it holds, or that of a proxy plus
 `FIRST_PROXY_OWNER`. The histogram of all events has the owner 0.
 """
 

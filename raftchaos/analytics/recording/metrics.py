@@ -1,7 +1,5 @@
 """Parses metric names, and computes the values of a metric from the time buckets of a ring.
 
-A *ring* is a circular buffer of time buckets, and a *slot* is a position in it. A bucket's counters are its *columns*.
-
 | metric | value for a bucket |
 |---|---|
 | `total_events`, `events.<type>` | the number of events, of all types or of one type |
@@ -14,7 +12,7 @@ A *ring* is a circular buffer of time buckets, and a *slot* is a position in it.
 | `inode_percent{mountpoint="/var"}` | the same for its inodes |
 | `oldest_request_seconds` | the mean age of the oldest unanswered request, sampled every second |
 
-A label restricts a metric to one value of an event attribute (a *dimension*), as in `errors{node="n1"}`.
+A label restricts a metric to one value of a dimension, as in `errors{node="n1"}`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Saves and loads the *recording*: the history of metrics that a peer keeps.
+"""Saves and loads the recording.
 
 Saving is atomic. Loading verifies the file, and renames it if it cannot be used.
 """

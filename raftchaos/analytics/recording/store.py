@@ -1,11 +1,9 @@
 """`ChaosAnalytics`, the in-memory time series store for events and gauges, and its queries.
 
-A *gauge* is a sampled measurement such as CPU usage. For each resolution, the store keeps one *ring*, a circular buffer
-of time buckets. Every event is added to all rings. A *slot* is a position in a ring, and a *column* is one of a time
-bucket's counters.
+A *gauge* is a sampled measurement such as CPU usage. The store keeps one ring for each resolution. Every event is added
+to all rings.
 
-Events are counted by *dimension*, such as endpoint or status, and a *name* is one value of a dimension. A *traffic
-bucket* holds counts that another process has already aggregated, and a few individual events as *samples*.
+Besides its counts, a traffic bucket holds a few individual events as samples.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The report that the analyst sends to the main process every second, for metrics, health scores and status displays.
 
-The *analyst* is the child process that detects anomalies (*incidents*) and makes short-term forecasts (*insights*). An
-insight is *due* once the time that it predicts has passed and the actual value is known. An incident is *explained* if
-an injected fault accounts for it.
+An insight is *due* once the time that it predicts has passed and the actual value is known. An incident is *explained*
+if an injected fault accounts for it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""The API's responses about recorded metrics and their analysis. Times are in seconds since the epoch.
-
-A *step* is one interval of a time series, and a *season* is a pattern that repeats with a fixed period.
-"""
+"""The API's responses about recorded metrics and their analysis. Times are in seconds since the epoch."""
 
 from __future__ import annotations
 

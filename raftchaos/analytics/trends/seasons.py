@@ -1,8 +1,4 @@
-"""Removes a season from a series without biasing its trend or the significance of that trend.
-
-A *season* is a pattern that repeats every `period` readings. Each repetition is a *cycle*, and a position within the
-cycle is a *phase*.
-"""
+"""Removes a season from a series without biasing its trend or the significance of that trend."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Access control for `raftchaos console`: single-use links, session secrets, and the user behind a local connection.
 
-The command prints a *link* with a single-use code. The page exchanges the code for a *session secret*, which it then
-sends with every request.
+The page exchanges the single-use code in a link for a session secret, which it then sends with every request.
 """
 
 from __future__ import annotations

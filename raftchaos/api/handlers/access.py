@@ -1,8 +1,4 @@
-"""Handlers for sessions, tokens, client certificates and certificate authorities (CAs).
-
-An *API token* authenticates requests, and a *join token* lets a new node join the cluster. A response's *envelope* is
-the set of fields that give the Raft index at which its data was read or written.
-"""
+"""Handlers for sessions, tokens, client certificates and certificate authorities (CAs)."""
 
 from __future__ import annotations
 

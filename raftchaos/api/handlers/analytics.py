@@ -1,4 +1,4 @@
-"""Handlers that query the *analyst*, the child process that records and analyzes this node's metrics.
+"""Handlers that query this node's analyst.
 
 A task's *impact* is the change in latency and errors that its faults caused.
 """

@@ -1,7 +1,6 @@
 """Handlers that change tasks, nodes, halts and proxies.
 
-The *envelope* of a response is the metadata that gives the Raft index of the response's data. The code calls an
-experiment an `orchestration`.
+The code calls an experiment an `orchestration`.
 
 Clients can safely retry these requests, because a repeated request has no further effect. For a request that creates a
 task or a halt, this holds only if every attempt carries the same id.

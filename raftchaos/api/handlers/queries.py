@@ -1,9 +1,4 @@
-"""Read-only handlers for the status, nodes, tasks, proxies, faults, audit trail, metrics and health checks.
-
-A run is *live* while its faults may be active. The *undo journal* records how to revert each active fault. The
-*envelope* of a response is the metadata that gives the Raft index of the response's data and says whether that data may
-be stale.
-"""
+"""Read-only handlers for the status, nodes, tasks, proxies, faults, audit trail, metrics and health checks."""
 
 from __future__ import annotations
 

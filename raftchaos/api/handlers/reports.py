@@ -1,8 +1,8 @@
 """Handlers for the report of a task.
 
-Each node keeps its own *record* of a task (`TaskRecord`), with the traffic and the probe results that the node
-observed. To build a report, the node that receives the request fetches the records of all other nodes and merges them
-with its own. The report's timeline is divided into *spans* of equal length.
+Each node keeps its own record of a task (`TaskRecord`), with the traffic and the probe results that the node observed.
+To build a report, the node that receives the request fetches the records of all other nodes and merges them with its
+own. The report's timeline is divided into spans of equal length.
 
 A record's field `task_with_runs` holds the complete task with its runs. This field is the same on every node, so it is
 fetched from other nodes only if the local node has no record. Other nodes include the field only if the query has

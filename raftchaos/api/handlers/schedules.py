@@ -1,9 +1,4 @@
-"""Handlers for schedules and freezes.
-
-A *schedule* starts tasks automatically, and a *firing* is one occasion on which a schedule was due. A *freeze* is a
-period during which no new task is accepted. The *envelope* of a response is the metadata that gives the Raft index of
-the response's data.
-"""
+"""Handlers for schedules and freezes."""
 
 from __future__ import annotations
 

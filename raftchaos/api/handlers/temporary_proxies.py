@@ -1,6 +1,6 @@
 """Handlers for temporary proxies, through which the connections of a program on the peer's machine are captured.
 
-The *owner* of a temporary proxy is the client that asked for it. These requests are never forwarded to another peer.
+These requests are never forwarded to another peer.
 """
 
 from __future__ import annotations

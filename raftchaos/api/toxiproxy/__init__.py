@@ -4,9 +4,9 @@ The routes, fields and error messages are the same as in toxiproxy. The API is s
 `--toxiproxy-listen` selects. It has no users or roles, only an optional bearer token, so its clients are not trusted
 with decrypted traffic.
 
-A *toxic* is toxiproxy's term for a fault on a proxy. Each toxic is translated into an equivalent raftchaos fault. A
-toxic's *stream* is the direction that it affects, and its *toxicity* is the probability that it applies. A proxy is
-*disabled* by injecting faults that refuse new connections and close the open ones.
+In this package, *toxic* has toxiproxy's meaning: a whole fault on a proxy. Each toxic is translated into an equivalent
+raftchaos fault. A toxic's *stream* is the direction that it affects, and its *toxicity* is the probability that it
+applies. A proxy is *disabled* by injecting faults that refuse new connections and close the open ones.
 
 - `server` handles HTTP: routes, error responses, the token and the rejection of requests from browsers.
 - `collection` implements the operations on proxies and toxics.

@@ -1,7 +1,4 @@
-"""The backend of the toxiproxy-compatible API, which maps the API's operations to this peer's proxies.
-
-A *toxic* is toxiproxy's term for a fault on a proxy.
-"""
+"""The backend of the toxiproxy-compatible API, which maps the API's operations to this peer's proxies."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The operations of toxiproxy's API on a peer's proxies and their toxics.
 
-A *toxic* is toxiproxy's term for a fault on a proxy. A *client* is a program that uses toxiproxy's API.
+A client is a program that uses toxiproxy's API.
 
 A proxy that is created in the disabled state is *unbound*: it exists only in `ProxyCollection`, and has no port.
 Enabling the proxy *binds* it to a port. From then on it keeps its port even while disabled, so that it can always be

@@ -1,7 +1,6 @@
 """The error messages of toxiproxy's API, and the parsing of JSON bodies by toxiproxy's rules.
 
-The messages copy toxiproxy's wording, because toxiproxy's client libraries check for these exact strings. A *toxic* is
-toxiproxy's term for a fault, and a toxic's *stream* is the direction of traffic that it affects.
+The messages copy toxiproxy's wording, because toxiproxy's client libraries check for these exact strings.
 
 toxiproxy accepts any name for a proxy, but raftchaos does not. `internal_proxy_name` converts a name to a valid one.
 """

@@ -1,4 +1,4 @@
-"""The HTTP server for toxiproxy's API. A *toxic* is toxiproxy's term for a fault on a proxy."""
+"""The HTTP server for toxiproxy's API."""
 
 from __future__ import annotations
 

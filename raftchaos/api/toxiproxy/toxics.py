@@ -1,8 +1,5 @@
 """Parsing of toxiproxy's toxics, and their translation into equivalent faults.
 
-A *toxic* is toxiproxy's term for a fault on a proxy. A toxic's *stream* is the direction that it affects, and its
-*toxicity* is the probability that it applies.
-
 The *standard* toxics are those that toxiproxy itself has, with the same attribute names and units. Every other proxy
 fault of raftchaos is available as an *extension* toxic, whose attributes are the fault's parameters. A test in any
 language can thus inject any of these faults with an existing toxiproxy client.

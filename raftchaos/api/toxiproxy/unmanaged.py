@@ -1,19 +1,17 @@
 """Unmanaged faults, which a caller sets directly on the node's proxies through the toxiproxy API.
 
-These faults belong to no experiment, and the cluster's leader does not schedule them. A *key* identifies a group of
-faults that were set together, and an *injection* is one of those faults on one proxy.
+These faults belong to no experiment, and the cluster's leader does not schedule them. A key identifies a group of
+faults that were set together, each of which is one injection on one proxy.
 
 Two separate leases limit how long the faults stay active:
 
-- The *node's lease* is the cluster's time-limited permission to keep faults active. When it expires, this module
-  reverts the existing faults. However, new faults may be set without this lease, because the user may be testing a
-  machine that has lost contact with its cluster.
-- `MAIN_LEASE` is enforced by the *data plane*, the process that runs the proxies. This module renews it from the main
-  process, so the faults end if the main process hangs for too long.
+- When the node's lease expires, this module reverts the existing faults. However, new faults may be set without this
+  lease, because the user may be testing a machine that has lost contact with its cluster.
+- `MAIN_LEASE` is enforced by the data plane. This module renews it from the main process, so the faults end if the main
+  process hangs for too long.
 
-Each key also has a record in the *undo journal*, the file that says how to revert each fault. The record names the main
-process as its *holder*. The reaper (the watchdog process) therefore ignores the node's lease for this record, and
-reverts it only when the main process dies or shuts down.
+Each key also has a record in the undo journal. The record names the main process as its *holder*. The reaper therefore
+ignores the node's lease for this record, and reverts it only when the main process dies or shuts down.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Capture for a service of an unchanged Docker Compose project. This machine needs only the `docker` client.
 
 The user's containers of the service, the *originals*, are stopped. A *sidecar* takes over their ports and names, and a
-*copy* of the service joins its network namespace, as in a pod. The sidecar routes the copy's connections through a
+copy of the service joins its network namespace, as in a pod. The sidecar routes the copy's connections through a
 *tunnel* to the proxies on this machine, and from there to the dependencies. A *watchdog* process restores the project.
 The service's *workers* are further services that are replaced in the same way, and share its proxies. DESIGN.md gives
 the reasons.

@@ -1,7 +1,6 @@
 """The API's requests and responses for tokens, certificates and the audit trail.
 
-A *command* is an entry of the replicated Raft log, and the *audit trail* records who requested each command. The
-classes that hold a secret override `__repr__` to omit it.
+The *audit trail* records who requested each command. The classes that hold a secret override `__repr__` to omit it.
 """
 
 from __future__ import annotations

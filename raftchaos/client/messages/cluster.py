@@ -1,7 +1,4 @@
-"""The API's requests and responses for the cluster, its nodes and its halts (emergency stops).
-
-A *voter* takes part in Raft elections, while an *observer* only receives the log.
-"""
+"""The API's requests and responses for the cluster, its nodes and its halts (emergency stops)."""
 
 from __future__ import annotations
 

@@ -1,8 +1,4 @@
-"""The API's requests and responses for schedules and freezes.
-
-A schedule starts a task each time it is due, which is called a *firing*. A *freeze* is a period in which the cluster
-accepts no tasks.
-"""
+"""The API's requests and responses for schedules and freezes."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The API's requests and responses for temporary proxies.
 
-A *temporary proxy* is created for one destination of a program whose connections are captured. It is not stored. Its
-*owner* is the client that asked for it, and the peer removes it when that client releases it or stops renewing it.
+A *temporary proxy* is created for one destination of a program whose connections are captured. It is not stored. The
+peer removes it when its owner, the client that asked for it, releases it or stops renewing it.
 """
 
 from __future__ import annotations

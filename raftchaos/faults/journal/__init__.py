@@ -1,9 +1,9 @@
 """The undo journal: a write-ahead log that lets any process revert the faults of a node.
 
 Before its faults are injected, an *undo record* is synced to disk. It contains the run's *undo plan*, a list of
-idempotent *undo steps* in the form of plain data. The record is *open* until the faults are reverted, and is then
-marked *done*. Normally the main process of the peer does this. When another process reverts
-records, it increments a counter, the *epoch*, so that the main process notices.
+idempotent *undo steps* in the form of plain data, which are unrelated to the steps of an experiment. The record is
+*open* until the faults are reverted, and is then marked *done*. Normally the main process of the peer does this. When
+another process reverts records, it increments a counter, the *epoch*, so that the main process notices.
 
 Storage:
 

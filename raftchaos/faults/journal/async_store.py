@@ -1,8 +1,8 @@
 """The main process's asynchronous access to the undo journal, the file that records how to revert each fault.
 
-The journal has a record for each run. A record is *open* until its run is reverted. A *done mark* is the journal entry
-that closes a record. It stores the run's *effects*, the counters of what its faults did. Other processes can also
-revert runs, in particular the *reaper*, which is the node's watchdog. The *epoch* counts how often they have done so.
+The journal has a record for each run. A *done mark* is the journal entry that closes a record. It stores the run's
+effects. Other processes can also revert runs, in particular the reaper. The journal's epoch counts how often they have
+done so.
 
 A single thread performs all file I/O, and may hang for as long as the disk does. The event loop never blocks on that
 thread, and done marks are written once the disk responds.

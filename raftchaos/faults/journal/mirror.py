@@ -1,9 +1,8 @@
 """A copy of the undo journal's open records outside the data directory.
 
-The undo journal has an *open record* for each run that is not yet reverted. If the peer is
-killed while faults are active, a user might then empty the data directory and thus delete the journal. The copy, called
-the *mirror*, lets the peer revert those faults anyway when it next starts. A reboot deletes the mirror, but also ends
-the faults.
+If the peer is killed while faults are active, a user might then empty the data directory and thus delete the journal.
+The copy, called the *mirror*, lets the peer revert those faults anyway when it next starts. A reboot deletes the
+mirror, but also ends the faults.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
     python -m raftchaos.faults.journal.offline_revert --data-dir D --retry-timeout S
 
-The journal has an *open record* for each run that is not yet reverted.
-
 The reverts happen in a separate worker process, because a process that is stuck in disk I/O cannot exit and would block
 the user's shell. Before each step, the worker prints a line of JSON with its progress and the time within which it will
 report again. If the worker misses that deadline, `revert_all` returns and the worker keeps running. `--retry-timeout`

@@ -1,10 +1,9 @@
 """Executes undo plans, without help from the cluster or the main process.
 
-An *undo plan* is a list of idempotent steps, in the form of plain data, that revert faults. Each record of the undo
-journal holds one plan. A plan covers several *injections* (one fault on one target). A step succeeds if its target no
-longer exists. It returns *effect counters* that record what the fault did. For example, `affected` counts the things
-that the fault affected, such as packets or processes. A *pass* is one attempt to execute the plans. Proxy faults are
-reverted by a request to the *data plane*, the process that runs the proxies.
+Each record of the undo journal holds one plan, which covers several injections. A step succeeds if its target no longer
+exists. It returns the fault's effect. For example, `affected` counts the things that the fault affected, such as
+packets or processes. A *pass* is one attempt to execute the plans. Proxy faults are reverted by a request to the data
+plane.
 
 In a step, the field `do` names the action. The fields `fault` and `use` hold the indexes of the step's fault and of its
 injection.

@@ -1,7 +1,7 @@
 """The records of the undo journal and their file format.
 
 The undo journal records how to revert each run. Three processes can use it to revert a run: the main process, the
-*reaper* (a watchdog process) and `raftchaos fault revert`.
+reaper and `raftchaos fault revert`.
 
 A file consists of `MAGIC` followed by checksummed *entries* (see `raftchaos.common.records.checksummed`), each holding
 a MessagePack map. The key `t` of the map holds the entry's type. An `open` entry stores the undo plan of a run, and a

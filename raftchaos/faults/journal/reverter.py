@@ -1,8 +1,7 @@
 """Reverts the open records of the undo journal when the main process cannot.
 
-This module is used by `raftchaos fault revert` and by the reaper (the node's watchdog process). Each open record says
-how to revert one run. A *pass* is one attempt to revert the records. It produces each run's *effects*, the counters of
-what its faults did.
+This module is used by `raftchaos fault revert` and by the reaper. Each open record says how to revert one run. A *pass*
+is one attempt to revert the records. It produces each run's effects.
 
 Reverting a record and marking it done in the journal are separate operations, so that a revert never waits for the
 disk.

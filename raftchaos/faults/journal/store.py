@@ -1,7 +1,6 @@
 """The undo journal: a write-ahead log of the steps that revert each fault.
 
-The journal has one record for each run. A record is *open* until its faults are reverted, and *done* afterward. A done
-record stores the run's *effects*, the counters of what its faults did.
+The journal has one record for each run. A done record stores the run's effects.
 
 The directory `undo` in the data directory contains these files:
 
@@ -10,8 +9,7 @@ The directory `undo` in the data directory contains these files:
   holds the lock while it reverts. Subprocesses that are started to inject a fault inherit the lock.
 - `epoch` is a counter. It is incremented when another process reverts the records of a live main process, so that the
   main process notices.
-- Each `past-*` file holds the effects that a *pulsing* run has accumulated. Such a run switches its faults on and off,
-  and each active period is a *beat*.
+- Each `past-*` file holds the effects that a pulsing run has accumulated.
 
 The reaper imports this module, so it is synchronous and has few dependencies.
 """

@@ -1,14 +1,14 @@
 """Faults on Kubernetes pods and nodes, and the permission checks for all faults on a Kubernetes node.
 
 Most faults here are *patch faults*: they change some fields of a resource through the API server, and change them back.
-The *undo step* that reverts such a change is stored in a ConfigMap, so that the peer on another node can
-execute it if this node is lost. These ConfigMaps form the *remote journal*.
+The undo step that reverts such a change is stored in a ConfigMap, so that the peer on another node can execute it if
+this node is lost. These ConfigMaps form the *remote journal*.
 
 - `patch_fault` contains the base class of `node_cordon`, `node_drain`, `pod_failure` and `scale`.
 - `pod_kill` deletes pods. This fault cannot be reverted.
 - `remote_journal` stores and executes the undo steps of patch faults.
 
-Proxy faults reach a pod through a *redirect*: an nftables rule that sends connections to a proxy in the pod's network
+Proxy faults reach a pod through a redirect: an nftables rule that sends connections to a proxy in the pod's network
 namespace.
 
 - `inbound_redirect` manages those proxies and rules.

@@ -1,6 +1,6 @@
 """Authorizes an experiment's faults on Kubernetes.
 
-A fault's *blast radius* is the set of pods, and possibly the node, that it affects.
+A fault's blast radius consists of the pods, and possibly the node, that it affects.
 
 There are two checks. The node and the pods in a fault's blast radius must *consent* to faults through an annotation,
 which is read at the time of injection. In addition, the user who applied the experiment must have access to every

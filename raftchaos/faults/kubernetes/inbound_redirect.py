@@ -1,11 +1,9 @@
 """Redirects a pod's connections to a proxy inside the pod, so that proxy faults need no change to the application.
 
 While a fault is active, an nftables TPROXY rule delivers new connections for a port of the pod to a proxy that listens
-in the pod's network namespace. The rule applies only until the *lease* (the node's time-limited permission to keep
-faults active) expires, and only while the proxy listens. Otherwise connections reach the application directly.
-Established connections are never moved. Those that the proxy has accepted are closed when its last fault ends.
-
-An *injection* is one fault on one target. It is identified by the fault's *key* and the target's name.
+in the pod's network namespace. The rule applies only until the node's lease expires, and only while the proxy listens.
+Otherwise connections reach the application directly. Established connections are never moved. Those that the proxy has
+accepted are closed when its last fault ends.
 """
 
 from __future__ import annotations

@@ -2,9 +2,8 @@
 
 Its parameters are defined in `raftchaos.faults.catalog.node_drain`.
 
-An *injection* is one use of the fault, identified by a key and a target. The counter `affected` is the number of
-evicted pods. A pod that should have been evicted but is still in place at the end counts as a miss, because a real
-drain would still be waiting for it.
+The counter `affected` is the number of evicted pods. A pod that should have been evicted but is still in place at the
+end counts as a miss, because a real drain would still be waiting for it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The base class of faults that patch fields of a Kubernetes resource and later restore them.
 
-An *injection* is one fault on one target. Its *undo step* is plain data that lets the *reaper*, a watchdog process,
-restore the resource. The step is also stored in a ConfigMap, so that another peer can restore the resource if this node
-is lost. These ConfigMaps form the *remote journal*.
+An injection's undo step lets the reaper restore the resource. The step is also stored in a ConfigMap, so that another
+peer can restore the resource if this node is lost (see `remote_journal`).
 
 The counter `affected` is the number of resources that the fault changed.
 """

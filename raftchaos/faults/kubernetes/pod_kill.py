@@ -2,9 +2,8 @@
 
 Its parameters are defined in `raftchaos.faults.catalog.pod_kill`.
 
-Pods that have the same controller, such as a ReplicaSet, are *siblings*. The fault is *one-shot*: it cannot be
-reverted, but it can be repeated. An *injection* is one use of the fault, identified by a key and a target. The counter
-`affected` is the number of deleted pods.
+Pods that have the same controller, such as a ReplicaSet, are *siblings*. The fault is one-shot, but it can be repeated.
+The counter `affected` is the number of deleted pods.
 """
 
 from __future__ import annotations

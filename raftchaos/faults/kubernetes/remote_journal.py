@@ -1,8 +1,7 @@
 """The remote journal: undo steps that are stored in ConfigMaps, so that they survive the loss of a node.
 
-An *undo step* is a dictionary that says how to revert a fault's change to a Kubernetes resource. Each *record* is a
-ConfigMap with one step. When a node is lost, its local copy of the steps is lost too, but the changes remain. The peer
-on another node then reverts them from these records.
+Each record is a ConfigMap with one undo step. When a node is lost, its local copy of the steps is lost too, but the
+changes remain. The peer on another node then reverts them from these records.
 
 The reaper, a watchdog process, imports this module and must stay small. The module therefore must not use third-party
 libraries.

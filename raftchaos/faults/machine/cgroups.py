@@ -5,9 +5,8 @@ gives the path of each cgroup, but not where to find it in the file system. A co
 as the root, and a process in a cgroup namespace may see the host's mount. This module therefore searches every cgroup
 mount, and accepts a directory only if its `cgroup.procs` file lists the process.
 
-A *stressor* is the group of processes that consume a resource for a fault. Where the machine allows it, each stressor
-gets its own cgroup, so that all of its processes can be killed at once. That cgroup is a child of the cgroup of the
-peer.
+Where the machine allows it, each stressor gets its own cgroup, so that all of its processes can be killed at once. That
+cgroup is a child of the cgroup of the peer.
 
 Disk I/O is limited through `io.max` and measured through `io.stat` of cgroup v2.
 """

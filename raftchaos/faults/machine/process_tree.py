@@ -1,6 +1,6 @@
-"""Find, kill and measure the processes of a *stressor*, the code that consumes a resource for a fault.
+"""Find, kill and measure the processes of a stressor.
 
-These processes are identified by a *token* in an environment variable, which all descendants inherit. Their PIDs cannot
+These processes are identified by a token in an environment variable, which all descendants inherit. Their PIDs cannot
 be used, because the instructions for reverting the fault are recorded before the first process starts.
 
 `descendants_cpu_ms` and `total_disk_bytes` are called in the stressor's top-level process. They sum the CPU time and

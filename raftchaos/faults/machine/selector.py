@@ -1,8 +1,6 @@
 """Find the processes that match a selection, and refuse those that must never be affected.
 
-A *selection* matches processes by name, command line, PID file, port or container. The whole selection is refused if it
-matches init, a peer's own process, or a *stressor*. A stressor is a process that a
-fault starts in order to consume a resource.
+The whole selection is refused if it matches init, a peer's own process, or a stressor.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Read and change the nftables objects of injections in batches, directly over netlink.
 
-An *injection* is one fault on one target. Its objects are in one nftables table, and their names start with the
-*injection name* and a dot (see `raftchaos.faults.netstack.rule_names`). Its rules apply only while its set `live` has
-elements, and those elements expire unless they are renewed.
+An injection's objects are in one nftables table, and their names start with the *injection name* and a dot (see
+`raftchaos.faults.netstack.rule_names`). Its rules apply only while its set `live` has elements, and those elements
+expire unless they are renewed.
 
 This module avoids the `nft` tool where it can. That tool reads all existing rules before each command, and starts over
 if they change in the meantime. Version 1.0.6 takes ten times as long beside 500 small tables as beside one table with

@@ -4,9 +4,9 @@ A fault selects packets in a network namespace and applies an *action* to them: 
 them through a queueing discipline (qdisc) that limits or delays them. Each peer has
 its own nftables table and qdisc, so the host's existing rules are never changed.
 
-A node may keep faults active only until a deadline, the end of its *lease*. Every rule matches only while an nftables
-set contains elements, and those elements expire at that deadline. The kernel therefore ends a fault even if all
-processes of the peer are killed.
+A node may keep faults active only until a deadline, the end of its lease. Every rule matches only while an nftables set
+contains elements, and those elements expire at that deadline. The kernel therefore ends a fault even if all processes
+of the peer are killed.
 
 The faults are `partition`, `packet_loss`, `packet_reject`, `dead_connections`, `dns_failure`, `network_delay` and
 `network_bandwidth`. They build on these modules:

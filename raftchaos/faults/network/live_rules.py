@@ -1,7 +1,7 @@
 """Asks the kernel which of this peer's nftables rules are active. All functions in this module are blocking.
 
 The names of an injection's nftables objects all start with the same prefix, the *injection name*. An nftables comment
-records the fault's type and its *key*, the ID of the fault within its experiment.
+records the fault's type and its key.
 """
 
 from __future__ import annotations

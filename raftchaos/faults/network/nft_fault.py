@@ -1,11 +1,8 @@
 """The base classes of the faults that consist of nftables rules.
 
-The rules match packets by host, port and interface, and count the matches. They expire at the end of the *lease*, the
-period during which this machine may keep faults active.
+The rules match packets by host, port and interface, and count the matches. They expire at the end of the lease.
 
-An *injection* is one fault on one target. It is identified by the fault's `key` and the target's name. Its *effect* is
-a dictionary of counters, in which `affected` is the number of affected packets. Its *undo steps* are plain data that
-tell the *reaper*, a watchdog process, how to revert the injection.
+The counter `affected` is the number of affected packets.
 
 `NftFault` is the abstract base class. `PacketFilterFault` is a concrete subclass for faults that only drop or reject
 packets.

@@ -3,8 +3,7 @@
 Such a fault installs a qdisc whose traffic classes limit or delay packets. Its nftables rules assign the matched
 packets to those classes.
 
-An *injection* is one fault on one interface. Its *undo steps* are plain data that tell another process how to revert
-the injection.
+The target of an injection is an interface.
 """
 
 from __future__ import annotations

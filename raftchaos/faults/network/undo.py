@@ -1,10 +1,6 @@
 """The functions that execute the undo steps of the network faults.
 
-An *injection* is one fault on one target, and its *effect* is a dictionary of counters that record what it did. An
-*undo step* is a dictionary that says how to revert an injection.
-
-The reaper, a watchdog process that executes undo steps, imports this module, so the module must not use third-party
-libraries.
+The reaper imports this module, so the module must not use third-party libraries.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The `custom` fault, which runs the `inject` and `revert` executables of a plug-in.
 
-An *injection* is one use of the fault, identified by a key and a target. Its *undo step* is plain data that lets the
-reaper (a watchdog process) run `revert` if the peer dies. The counter `affected` is the number of items
-that the plug-in reports as affected.
+The undo step lets the reaper run `revert` if the peer dies. The counter `affected` is the number of items that the
+plug-in reports as affected.
 
 The fault's parameters are defined in `raftchaos.faults.catalog.custom`.
 """

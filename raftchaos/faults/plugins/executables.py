@@ -5,8 +5,7 @@ RAFTCHAOS_ARGUMENTS (JSON). `inject` also receives RAFTCHAOS_SEED and RAFTCHAOS_
 in seconds of CLOCK_BOOTTIME). Exit code 0 means success. The last line that `revert` prints may be a JSON object of
 counters. The counter `affected` is the number of items that the fault affected.
 
-In this module, `step` is an *undo step*: a dictionary that is saved before the fault is injected and says how to revert
-it. The reaper, a watchdog process that executes undo steps, imports this module, so the module must not use third-party
+In this module, `step` is an undo step. The reaper imports this module, so the module must not use third-party
 libraries.
 """
 

@@ -1,8 +1,8 @@
 """Load the faults of installed Python packages from the entry point group `raftchaos.faults`.
 
 An entry point names a module that defines `FAULT` (a `FaultType`) and `make(host)` (which returns a `Fault`). If the
-fault can be reverted, the module also defines `undo(step)`. That function executes an *undo step*, a dictionary that
-says how to revert the fault. The step's key `do` has the value `plugin:<type>`.
+fault can be reverted, the module also defines `undo(step)`. That function executes an undo step. The step's key `do`
+has the value `plugin:<type>`.
 
 The reaper, a small watchdog process, imports the plug-in's module to call `undo`. A plug-in's module should therefore
 have few dependencies.

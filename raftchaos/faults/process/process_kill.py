@@ -1,7 +1,6 @@
 """The `process_kill` fault, which sends a signal to processes.
 
-An *injection* is one use of the fault, identified by a key and a target. A *selection* matches processes, for example
-by name or port. The counter `affected` is the number of affected processes.
+The counter `affected` is the number of affected processes.
 
 The fault's parameters are defined in `raftchaos.faults.catalog.process_kill`.
 """

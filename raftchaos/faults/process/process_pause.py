@@ -1,7 +1,6 @@
 """The `process_pause` fault, which suspends processes with SIGSTOP and resumes them with SIGCONT.
 
-An *injection* is one use of the fault on one process, identified by a key and a target. Its *effect* is a set of
-counters, of which `affected` is 1 if the process was paused and 0 otherwise.
+Each injection affects one process. The counter `affected` is 1 if the process was paused and 0 otherwise.
 
 The fault's parameters are defined in `raftchaos.faults.catalog.process_pause`.
 """

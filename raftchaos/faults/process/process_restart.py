@@ -1,8 +1,8 @@
 """The `process_restart` fault, which restarts a service through systemd, its container engine or a plug-in command.
 
 A successful command does not prove that the service was restarted. A process counts as restarted only once it has
-exited, and the counter `affected` is the number of such processes. An *injection* is one use of the fault, identified
-by a key and a target. `dependency_restart` has what is peculiar to the parameter `dependency`.
+exited, and the counter `affected` is the number of such processes. `dependency_restart` has what is peculiar to the
+parameter `dependency`.
 
 The fault's parameters are defined in `raftchaos.faults.catalog.process_restart`.
 """

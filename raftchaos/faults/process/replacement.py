@@ -1,7 +1,6 @@
 """Detect whether terminated processes have been replaced.
 
-They count as replaced when at least as many new processes are running and listening on the same sockets. A *selection*
-is the set of criteria, such as a process name, by which a fault chooses its processes.
+They count as replaced when at least as many new processes are running and listening on the same sockets.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reverts the fault `process_pause`, given the *undo step* (a dictionary) that the fault recorded beforehand.
+"""Reverts the fault `process_pause`, given its undo step.
 
 This module may use only the standard library, because it is imported by the reaper, a small watchdog process.
 """

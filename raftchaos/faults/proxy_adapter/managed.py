@@ -1,11 +1,10 @@
 """Adapts the proxy faults of experiments to the `Fault` interface.
 
-These faults are called *managed* because the cluster schedules them. They are implemented in the *data plane*, the
-process that runs all proxies of a node. This module resolves the target proxies and forwards requests to the data
-plane. For a pod or a running program, it also starts a proxy there and redirects the connections to that proxy.
+These faults are called *managed* because the cluster schedules them. They are implemented in the data plane. This
+module resolves the target proxies and forwards requests to the data plane. For a pod or a running program, it also
+starts a proxy there and redirects the connections to that proxy.
 
-An *injection* is one fault on one proxy. It is identified by a *key*, which names the fault, and a *target*, which
-names the proxy.
+The target of an injection is a proxy.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ A lock in the data directory allows only one reaper at a time, and a second reap
 reaper exits when the main process is dead and everything is reverted, or when the main process asks it to during
 shutdown. It has few dependencies and no other duties, so that it keeps working when everything else fails.
 
-The *undo journal* has an open record for each run that may still be active, and a *done mark* for each run that was
+The undo journal has an open record for each run that may still be active, and a done mark for each run that was
 reverted. `ReaperJournal` does all file I/O in one thread and caches the open records, so a hung disk blocks no revert.
 """
 

@@ -1,4 +1,4 @@
-"""The *redirect*, which sends a running program's outbound connections through a proxy in its own network namespace.
+"""The redirect, which sends a running program's outbound connections through a proxy in its own network namespace.
 
 Hosts, containers and pods share this mechanism. A redirect lasts as long as its proxy has a fault, and the proxy
 process owns its rules (`raftchaos.proxy.runtime.redirects`).

@@ -1,7 +1,7 @@
 """Arithmetic on effect counters, which record what a fault did to its targets.
 
-An *effect* maps the names of counters to their values. The counter `affected` says how many things (such as packets or
-processes) a fault affected, so it is zero if the fault did nothing.
+The counter `affected` says how many things (such as packets or processes) a fault affected, so it is zero if the fault
+did nothing.
 """
 
 from __future__ import annotations

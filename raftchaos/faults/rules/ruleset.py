@@ -1,7 +1,5 @@
 """Generate the nftables rules of one injection as text. The module performs no I/O.
 
-An *injection* is one fault on one target. Its *key* identifies the fault within an experiment.
-
 A peer has one table of the inet family per network namespace. Each injection has these objects in that table:
 
 - The set `live` holds the elements ipv4 and ipv6, which expire when the lease ends. A packet leaves a base chain

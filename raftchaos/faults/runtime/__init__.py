@@ -1,14 +1,9 @@
 """Starts, monitors and reverts the runs of a node, inside the main process.
 
-Each of a task's *steps* is a set of faults that are active together. A run consists of *injections*, each of which is
-one fault on one *target*, such as a process or a proxy. The *effect* of an injection is a set of counters that record
-what it did.
-
-- `executor` is the entry point. It injects and reverts runs, and writes the *undo journal*, the file that records how
-  to revert each fault.
+- `executor` is the entry point. It injects and reverts runs, and writes the undo journal.
 - `interface` is what the agent of a peer sees of the executor.
 - `injection` holds the state of one injection, and has functions that inject or revert several concurrently.
-- `pulse` generates the *beats* (active periods) of a fault that is switched on and off, or repeated.
+- `pulse` generates the beats of a fault that is switched on and off, or repeated.
 
 Before a run:
 

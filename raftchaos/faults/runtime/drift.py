@@ -1,12 +1,12 @@
 """Drift detection: compares the undo journal with the faults that are really active.
 
-The *undo journal* has an *open record* for each run whose faults should be active. The faults that really are active
-are read back from the kernel, the processes and the proxies. Each record then *claims* the observed faults that belong
-to it. An observed fault that no record claims is *left over*. A fault that is recorded but not observed is *missing*.
+The undo journal has an open record for each run whose faults should be active. The faults that really are active are
+read back from the kernel, the processes and the proxies. Each record then *claims* the observed faults that belong to
+it. An observed fault that no record claims is *left over*. A fault that is recorded but not observed is *missing*.
 Reading back takes time, so neither applies to a fault that was being injected or reverted meanwhile; such a fault is
 *changing*.
 
-An *injection* is one fault of a run on one target. Its *key*, `<run>#<index>`, identifies the fault within the run.
+An injection's key, `<run>#<index>`, identifies the fault within the run.
 """
 
 from __future__ import annotations

@@ -1,20 +1,13 @@
 """Injects and reverts the runs of this node, using the undo journal as a write-ahead log.
 
-A run's record is *open* until the run has been reverted, and is then marked *done*.
-
 To guarantee that a run can always be reverted, it is started in this order: take the journal's lock, check the lease,
 sync the undo record to disk, inject, unlock. Any process that finds an open record may revert it. A record that is
 marked done is never reverted again.
 
 Other terms:
 
-- The *reaper* is the watchdog process that reverts faults when the main process cannot.
-- The *agent* is this module's caller. It starts and ends runs as the cluster decides.
-- A *pulse* is a fault that is switched on and off repeatedly, and a *beat* is one of its active periods.
-- A *one-shot* fault, such as killing a process, happens once and cannot be reverted.
-- A run's *effects* are counters that record what each of its faults did.
-- The journal's *epoch* is a number that increases whenever another process reverts the journal's records.
-- The callback `permit` returns the end of the lease, or raises `Refused` if the run may not inject now.
+The agent calls this module, to start and end runs as the cluster decides. The callback `permit` returns the end of the
+lease, or raises `Refused` if the run may not inject now.
 """
 
 from __future__ import annotations

@@ -1,12 +1,5 @@
 """Injections, and functions that inject or revert several of them concurrently.
 
-The *effect* of an injection is a set of counters that record what it did. The counter `affected` says how many things,
-such as packets or processes, the injection affected.
-
-A *beat* is one active period of a fault that is switched on and off. A *one-shot* fault, such as killing a process,
-happens once and cannot be reverted. An *undo step* is a dictionary that tells another process how to revert an
-injection. It is unrelated to the steps of an experiment.
-
 `lease_end` is the time at which faults must end, unless the cluster grants more time.
 """
 

@@ -1,7 +1,5 @@
 """Monitors active runs for events that end a fault early.
 
-A *one-shot* fault, such as killing a process, happens once and cannot be reverted.
-
 There are three such events:
 
 - A fault ends without being reverted, for example because its load-generating process is killed or its firewall rules

@@ -1,8 +1,8 @@
 """Resolves the targets of a step on this node, and checks the permission to affect each of them.
 
-To *resolve* a step is to find the *targets* of its faults, such as processes or proxies. A step is resolved on three
-occasions: during a dry run, before the cluster's leader lets the step start, and when its faults are injected. This
-module is the only caller of `Fault.resolve`, so no fault can bypass the permission check or the safeguards for traffic.
+To *resolve* a step is to find the targets of its faults. A step is resolved on three occasions: during a dry run,
+before the cluster's leader lets the step start, and when its faults are injected. This module is the only caller of
+`Fault.resolve`, so no fault can bypass the permission check or the safeguards for traffic.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The resolved form of a step and its faults, which is all that a node needs in order to inject them.
 
-A *one-shot* fault, such as killing a process, cannot be reverted. A *bisection* searches for the strength at which a
-fault breaks the service.
+A *bisection* searches for the strength at which a fault breaks the service.
 """
 
 from __future__ import annotations

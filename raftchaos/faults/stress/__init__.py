@@ -1,10 +1,9 @@
 """Faults that exhaust or limit a resource (CPU, memory, disk space, disk I/O or file descriptors), or shift the clock.
 
 A *stressor* is the code that consumes a resource. It never runs in the main process of raftchaos, but in a child
-process, the *worker*. The worker exits when the main process dies, when the *lease* (the node's time-limited permission
-to keep faults active) expires, or when the fault is reverted. The worker and its descendants are identified by a
-*token* in their environment. *Headroom* is the amount of a resource that a stressor may take without endangering
-raftchaos or the machine.
+process, the *worker*. The worker exits when the main process dies, when the lease expires, or when the fault is
+reverted. The worker and its descendants are identified by a *token* in their environment. *Headroom* is the amount of a
+resource that a stressor may take without endangering raftchaos or the machine.
 
 The faults `cpu_load`, `memory_pressure`, `disk_fill`, `disk_io_load` and `clock_offset` run a stressor. `disk_throttle`
 changes a limit instead, and `file_descriptors` can do either. All of these faults build on the following modules:

@@ -1,12 +1,8 @@
 """The base class of the faults that run a stressor in a worker process.
 
-A *stressor* is the code that consumes a resource, and the *worker* is the child process that runs it. The main process
-starts and stops the worker. It also tells the worker about each renewal of the *lease*, the time until which faults may
-stay active.
+The main process starts and stops the worker. It also tells the worker about each renewal of the lease.
 
-An *injection* is one fault on one target. Its *undo step* is a dictionary that lets any process revert the injection.
-The undo step contains a *token*, which identifies the worker and its descendants because it is also in their
-environment. An injection's *effect* is a set of counters. The counter `affected` is zero if the stressor consumed
+An injection's undo step contains the token of its worker. The counter `affected` is zero if the stressor consumed
 nothing.
 """
 

@@ -1,7 +1,6 @@
 """The `clock_offset` fault, which uses libfaketime to run a command with a shifted clock.
 
-The command is started by a *stressor*, code that runs in a worker process until the fault ends. The fault's parameters
-are defined in `raftchaos.faults.catalog.clock_offset`.
+The command is started by a stressor. The fault's parameters are defined in `raftchaos.faults.catalog.clock_offset`.
 """
 
 from __future__ import annotations

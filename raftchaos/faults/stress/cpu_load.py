@@ -1,7 +1,7 @@
 """The `cpu_load` fault, which keeps CPUs busy.
 
-The load comes from the *stressor*, a group of busy processes that are separate from the peer. The fault's
-parameters are defined in `raftchaos.faults.catalog.cpu_load`.
+The stressor is a group of busy processes that are separate from the peer. The fault's parameters are defined in
+`raftchaos.faults.catalog.cpu_load`.
 """
 
 from __future__ import annotations

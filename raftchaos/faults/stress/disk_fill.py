@@ -1,7 +1,7 @@
 """The `disk_fill` fault, which fills a file system.
 
-The *stressor* is the code that takes up the space, by growing a file from a worker process. The *floor* is the space
-that must stay free. The fault's parameters are defined in `raftchaos.faults.catalog.disk_fill`.
+The stressor takes up the space by growing a file. The *floor* is the space that must stay free. The fault's parameters
+are defined in `raftchaos.faults.catalog.disk_fill`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The `disk_io_load` fault, which keeps a disk busy.
 
-The processes that generate the I/O form the *stressor*. The fault's parameters are defined in
-`raftchaos.faults.catalog.disk_io_load`.
+The fault's parameters are defined in `raftchaos.faults.catalog.disk_io_load`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """The `disk_throttle` fault, which limits the disk I/O of processes through `io.max` of cgroup v2.
 
-An *injection* is one use of the fault on one cgroup. It is identified by `key`, the ID of the fault within an
-experiment, and by `target`, which names the cgroup and the disk. An injection's *effect* is a dictionary of counters.
-The counter `affected` estimates the number of throttled operations.
+The target of an injection is one cgroup on one disk. The counter `affected` estimates the number of throttled
+operations.
 
 The fault's parameters are defined in `raftchaos.faults.catalog.disk_throttle`.
 """

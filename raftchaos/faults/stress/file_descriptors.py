@@ -1,8 +1,6 @@
 """The `file_descriptors` fault, which keeps processes from opening more files.
 
-The fault either lowers the RLIMIT_NOFILE of selected processes or runs a *stressor*, a process that uses up the host's
-descriptors. An *injection* is one use of the fault on one target. Its *undo step* is plain data from which any process
-can revert the injection.
+The fault either lowers the RLIMIT_NOFILE of selected processes or runs a stressor that uses up the host's descriptors.
 
 The fault's parameters are defined in `raftchaos.faults.catalog.file_descriptors`.
 """

@@ -3,8 +3,7 @@
 The file system of a path is looked up from the current mounts. Free space is what the programs under test would see:
 the amount that a non-root user can use, within the directory's quota.
 
-A *stressor* is the code that fills or loads a disk for a fault. It writes only to a directory that has passed
-`check_writable`. The fault's target is `path:<directory>`.
+A stressor writes only to a directory that has passed `check_writable`. The fault's target is `path:<directory>`.
 """
 
 from __future__ import annotations

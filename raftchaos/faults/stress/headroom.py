@@ -1,7 +1,6 @@
-"""Compute the *headroom*: the memory, CPU time, processes and open files that a stress fault may safely take.
+"""Compute the headroom: the memory, CPU time, processes and open files that a stress fault may safely take.
 
-The *stressor* is the code that takes the resource. It runs in one or more *worker* processes. The peer needs resources
-too.
+A stressor runs in one or more worker processes. The peer needs resources too.
 
 The tightest limit applies, whether it comes from the machine, from the stressor's cgroup, or from an ancestor cgroup
 such as a systemd slice or a pod. What other processes use in those cgroups counts as unavailable. Inactive page cache

@@ -1,8 +1,6 @@
 """The `memory_pressure` fault, which allocates memory and holds it.
 
-The *stressor* is the code that holds the memory, in a worker process. *Headroom* is the amount of memory that the
-stressor can take without endangering the machine. The fault's parameters are defined in
-`raftchaos.faults.catalog.memory_pressure`.
+The fault's parameters are defined in `raftchaos.faults.catalog.memory_pressure`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The file in which a worker process reports the progress of its *stressor*, the code that consumes a resource.
+"""The file in which a worker process reports the progress of its stressor.
 
 The process that reverts the fault can read the file even after the worker has been killed.
 """

@@ -1,11 +1,9 @@
 """The undo steps of the stress faults.
 
-An *undo step* is a dictionary that says how to revert a fault. Executing it returns counters that measure the fault's
-effect. The counter `affected` is zero if the fault had no effect. A *stressor* is the set of processes that consume a
-resource for a fault.
+Executing a step returns counters that measure the fault's effect. The counter `affected` is zero if the fault had no
+effect.
 
-This module may use only the standard library, because it is imported by the *reaper*, a small watchdog process that
-executes undo steps.
+This module may use only the standard library, because the reaper imports it.
 """
 
 from __future__ import annotations

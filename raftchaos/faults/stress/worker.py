@@ -1,4 +1,4 @@
-"""The worker process, which runs one stressor: the code that consumes a resource for a fault.
+"""The worker process, which runs one stressor.
 
     python -m raftchaos.faults.stress.worker
 
@@ -8,7 +8,7 @@ The first line on standard input is a JSON object with these keys:
 - `parent`: the PID of the peer's main process.
 - `folder`: the directory for the file in which the worker reports its progress.
 - `cgroup`: the stressor's own cgroup, if it has one.
-- `deadline`: the end of the *lease* (the time until which faults may stay active), in seconds of CLOCK_BOOTTIME.
+- `deadline`: the end of the lease, in seconds of CLOCK_BOOTTIME.
 - `container_cgroups`: if the target is a pod, the cgroups to join.
 - `container_pid`: if the target is a pod, the PID of a process in its container. The worker exits when that process
   does, because the container's cgroups cannot be removed while the worker is in them.

@@ -1,8 +1,7 @@
 """Probe operations that need no privileges: connecting, resolving host names and reading world-readable files.
 
-A *probe* is a repeated check of a service. Each operation checks permissions on the resolved address or the opened
-file, not on the host name or path. Otherwise, an attacker could change what the host name or path refers to after the
-check (a time-of-check to time-of-use race).
+Each operation checks permissions on the resolved address or the opened file, not on the host name or path. Otherwise,
+an attacker could change what the host name or path refers to after the check (a time-of-check to time-of-use race).
 """
 
 from __future__ import annotations

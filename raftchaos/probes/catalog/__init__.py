@@ -1,9 +1,9 @@
-"""The declarations of the probe types, which check whether a service is healthy (in its *steady state*).
+"""The declarations of the probe types, which check a service's steady state.
 
 A probe type is a module that is named after it, and its name in `ProbeName` below. `tcp` is the one to copy. It has:
 
 - The *parameters*, which say what the probe checks, such as an address.
-- The *expectation* (`expect` in documents), which says which results count as good.
+- The expectation (`expect` in documents), which says which results count as good.
 - The function `check`, which does its I/O through the `Network` that it is handed. It returns one of
   `raftchaos.measurements.probe_failures`, which is imported with `lazy` because validation does not need it. A type
   that needs more than a function has a module in `raftchaos.probes.probers` instead.

@@ -1,7 +1,7 @@
 """The `traffic` probe, which evaluates existing requests instead of sending its own.
 
-It evaluates either the requests that the proxies relay or the requests of a *load*. A load is a stream of requests that
-raftchaos generates independently of any probe, as declared in `spec.load`.
+It evaluates either the requests that the proxies relay or the requests of a load, which is declared in `spec.load`
+independently of any probe.
 """
 
 from __future__ import annotations

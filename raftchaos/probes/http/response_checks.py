@@ -1,7 +1,7 @@
 """Decides whether an HTTP response is good. Probes, loads and write audits all use these rules.
 
-A response is good if it meets the user's expectations, and resembles the *baseline* in every aspect about which the
-user has said nothing. The baseline is the shape of the good responses before the experiment's first fault (see
+A response is good if it meets the user's expectations, and resembles the baseline in every aspect about which the user
+has said nothing. The baseline is the shape of the good responses before the experiment's first fault (see
 `raftchaos.probes.http.response_shape`).
 
 | aspect                                       | is not compared with the baseline if the user expects |

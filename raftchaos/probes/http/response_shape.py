@@ -1,8 +1,7 @@
 """Derives the shape of an HTTP response, and compares a response with the shape of earlier ones.
 
-A *shape* holds the properties that good responses have in common (see `raftchaos.probes.results.response_shapes`). It
-ignores content, so a fallback page or a shorter list has the same shape as the usual response. An HTTP redirect to a
-login page, an error message or half a response does not.
+A shape (see `raftchaos.probes.results.response_shapes`) ignores content, so a fallback page or a shorter list has the
+same shape as the usual response. An HTTP redirect to a login page, an error message or half a response does not.
 
 All functions are pure, and their time is linear in the size of the response.
 """

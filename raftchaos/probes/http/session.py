@@ -1,7 +1,7 @@
 """The HTTP session of a probe or load: its login, its secrets, and the iterations that use them.
 
-An *iteration* is one check of a probe, or one scheduled request of a load. It may be a whole sequence of requests. All
-iterations share one login. Typical use:
+Here an *iteration* is one check of a probe, or one scheduled request of a load. It may be a whole sequence of requests.
+All iterations share one login. Typical use:
 
     session = HttpSession(parameters.request_plan(), access, read_secrets)
     await session.prepare(timeout_seconds)  # This logs in if necessary, and is not part of the latency.

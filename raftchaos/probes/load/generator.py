@@ -1,8 +1,7 @@
 """An open-loop load generator: sends requests at a constant average rate, whether or not the service responds.
 
-A *load* is such a stream of requests. Each request is sent at its scheduled time, and its latency is measured from that
-time. A service that stalls therefore appears slow for every request that was due during the stall, not just for one.
-This avoids coordinated omission.
+Each request is sent at its scheduled time, and its latency is measured from that time. A service that stalls therefore
+appears slow for every request that was due during the stall, not just for one. This avoids coordinated omission.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
 """The main loop of the load process: runs the assigned loads and reports their statistics every second.
 
-A *load* sends requests to a service at a constant rate. It may have a *write audit*: after an experiment's faults have
-ended, the audit verifies that the writes confirmed by the service can be read back. Loads are sent only while this
-machine holds a *lease*, a time-limited permission from the cluster's leader. An *assignment* from the main process
-lists all loads and audits to run; a load or audit that is no longer listed is *withdrawn*.
+Loads are sent only while this machine holds a lease. An assignment from the main process lists all loads and audits to
+run; a load or audit that is no longer listed is *withdrawn*.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The period of time that the value of a PromQL query describes.
 
-A monitoring server *scrapes* its *targets* at an interval, so a query returns the past. A query with a range, such as
+A monitoring server *scrapes* its targets at an interval, so a query returns the past. A query with a range, such as
 `rate(errors_total[5m])`, also has a *window*: an event affects its value for that long.
 """
 

@@ -1,7 +1,7 @@
 """The data of a write audit, which checks that a service does not lose, duplicate or reorder confirmed writes.
 
-A *load* (synthetic traffic) writes numbered records, and notes in a `WriteLog` when each was sent and confirmed. After
-the faults, the log is compared with the numbers in the service's store. This module performs no I/O.
+A load writes numbered records, and notes in a `WriteLog` when each was sent and confirmed. After the faults, the log is
+compared with the numbers in the service's store. This module performs no I/O.
 """
 
 from __future__ import annotations

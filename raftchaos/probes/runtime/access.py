@@ -1,7 +1,6 @@
 """The implementations of `ProbeAccess`, through which probers obtain sockets, files and privileged data.
 
-A *prober* runs one *probe*, a repeated check of a service. A *privileged operation*, such as reading a secret, needs
-the rights of the OS user that runs raftchaos.
+A *privileged operation*, such as reading a secret, needs the rights of the OS user that runs raftchaos.
 
 `DirectAccess` performs each operation in the current process, with that process's rights. `SandboxedAccess` is for a
 sandboxed process, and delegates each operation to a helper process outside the sandbox. `UnsandboxedAccess` takes its

@@ -1,9 +1,8 @@
 """The main functions of the two helper processes that serve the sandboxed probe process.
 
-The probe process runs *probes*, which are repeated checks of a service. The unprivileged helper opens only the files
-and connections that every user of the machine may open. The privileged helper has the rights of the OS user that runs
-raftchaos. Both helpers exit when the probe process does. The *main process* is the parent of the probe process, and
-tells it which probes to run. The process that sends *loads* (streams of requests) has the same two helpers.
+The unprivileged helper opens only the files and connections that every user of the machine may open. The privileged
+helper has the rights of the OS user that runs raftchaos. Both helpers exit when the probe process does. The load
+process has the same two helpers.
 """
 
 from __future__ import annotations

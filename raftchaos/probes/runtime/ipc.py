@@ -1,7 +1,5 @@
 """The messages and the channel between the main process and its child processes for probes, loads and queries.
 
-A load may have a *write audit*, which checks that the writes confirmed by the service can be read back.
-
 The two sides exchange framed records over a socket. The main process sends *assignments*, which list the probes or
 loads to run. Each assignment replaces the previous one. A child process sends results, and sends at least one message
 per second as a heartbeat.

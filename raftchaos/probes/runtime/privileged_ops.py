@@ -1,11 +1,11 @@
 """Probe operations that must run outside the sandbox, as the OS user that runs raftchaos.
 
-A *probe* is a repeated check of a service, and normally runs in a sandboxed process. The operations in this module read
-secrets, run commands, count processes, and list pods with raftchaos's Kubernetes service account.
+A probe normally runs in a sandboxed process. The operations in this module read secrets, run commands, count processes,
+and list pods with raftchaos's Kubernetes service account.
 
-The sandboxed process sends only a probe's *key* (its unique ID). The operation and its arguments come from the probe's
-definition in the experiment, so the sandboxed process cannot choose them. That process receives only the data that the
-probe needs. A *load*, which is a stream of requests, obtains its secrets in the same way.
+The sandboxed process sends only a probe's key. The operation and its arguments come from the probe's definition in the
+experiment, so the sandboxed process cannot choose them. That process receives only the data that the probe needs. A
+load obtains its secrets in the same way.
 """
 
 from __future__ import annotations

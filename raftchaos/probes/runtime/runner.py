@@ -1,7 +1,4 @@
-"""The main loop of the probe process: runs each assigned probe at its interval and reports the results.
-
-A *probe* is a repeated check of a service, and a *prober* is the object that performs the checks of one probe.
-"""
+"""The main loop of the probe process: runs each assigned probe at its interval and reports the results."""
 
 from __future__ import annotations
 

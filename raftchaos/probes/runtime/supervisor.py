@@ -1,10 +1,8 @@
 """Supervises the child processes that run probes and send loads. This module runs in the main process.
 
-A *traffic bucket* holds a load's statistics for one second. Each probe and each load is identified by a *key*. Loads
-are sent only while this node holds a *lease*, a time-limited permission from the cluster's leader.
+Each probe and each load is identified by a key. Loads are sent only while this node holds a lease.
 
-A child process is started when there is work for it, and is replaced if it dies. An *assignment* is a message that
-lists all current work of a child process.
+A child process is started when there is work for it, and is replaced if it dies.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The `audit` of a load: a write audit, which checks that confirmed writes survive the faults.
 
-With a write audit, each request of a load writes a numbered *record* through an HTTP service. After the faults, the
+With a write audit, each request of a load writes a numbered record through an HTTP service. After the faults, the
 records are read back.
 """
 

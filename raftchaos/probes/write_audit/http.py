@@ -1,7 +1,6 @@
 """The write audit's client for a service that stores and returns records over HTTP.
 
-A *write audit* writes numbered records and reads them back after the faults, to detect lost or duplicated writes. Its
-*load* is the stream of HTTP requests that write the records. The load's `audit` field holds the audit's settings.
+The `audit` field of the load that writes the records holds the audit's settings.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The write audit of one load on one node: logs each write, and reads the records back after the faults.
 
 Each request of a load writes a numbered record to a data store. A write is *confirmed* if the store acknowledges it.
-The *write audit* compares the stored records with its own log of writes, which reveals confirmed writes that were lost,
+The audit compares the stored records with its own log of writes, which reveals confirmed writes that were lost,
 duplicated or reordered. The load's `audit` field holds the audit's settings.
 """
 

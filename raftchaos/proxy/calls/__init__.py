@@ -1,7 +1,7 @@
 """Calls: the unit that the parameter `call` selects, and that a scan records.
 
-A *call* is one request together with its reply, in any protocol. Protocol filters report calls, and everything else is
-independent of the protocol. Calls are reported only while a fault on the connection selects or records them.
+Protocol filters report calls, and everything else is independent of the protocol. Calls are reported only while a fault
+on the connection selects or records them.
 
 - `call` defines the description that a filter supplies, and the state of a call in progress.
 - `selector` implements the parameter `call`.

@@ -1,4 +1,4 @@
-"""The *destinations* of a write that leaves the service: recipients, a queue, a topic, a route, or a host and a path.
+"""The destinations of a write that leaves the service: recipients, a queue, a topic, a route, or a host and a path.
 
 The trace has only keyed hashes of them. Their key differs from that of all other hashes, because the scan gets it, in
 order to recognize the addresses that its own flow has used. It never stores that key.

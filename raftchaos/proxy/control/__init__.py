@@ -1,9 +1,8 @@
 """The control channel between the main process and the proxy process.
 
 The main process holds the *desired state*: which proxies exist, which faults are active, and when the faults' leases
-end. A *lease* is a time-limited permission for a fault to stay active. The main process sends the desired state over a
-Unix socket, together with the proxies' listening sockets. It also fetches traffic statistics and *effects*, the
-counters of what each fault has affected.
+end. The main process sends the desired state over a Unix socket, together with the proxies' listening sockets. It also
+fetches traffic statistics and the effects of faults.
 
 Either process can outlive the other. If the proxy process is replaced, the main process sends the desired state to the
 new one. If the main process is replaced, the new one *adopts* (takes control of) the running proxy process.
@@ -28,5 +27,5 @@ In the main process:
 In the proxy process:
 
 - `server` applies requests to the proxies, and exits if it is without a main process for too long.
-- `reaper_watchdog` restarts the *reaper*, a separate process that reverts all faults when the main process dies.
+- `reaper_watchdog` restarts the reaper.
 """

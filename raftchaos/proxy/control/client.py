@@ -4,9 +4,6 @@
 
 `ControlChannel`, which the server also uses, works on a plain socket because asyncio transports cannot pass file
 descriptors.
-
-A fault's *key* is its unique ID, and its *effects* are counters of what it has affected. A *traffic bucket* holds the
-statistics for one second.
 """
 
 from __future__ import annotations

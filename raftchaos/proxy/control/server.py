@@ -1,7 +1,6 @@
 """The control server of the proxy process, which executes the requests that arrive on its Unix socket.
 
-The *data plane* is the object that runs all proxies and their faults. The *main process* is the raftchaos process that
-controls the proxy process. A *key* identifies one fault on one proxy.
+Here the data plane is the object that runs all proxies and their faults. A key identifies one fault on one proxy.
 
 The server handles several clients concurrently, each with one request at a time. The proxy process is *orphaned* while
 no main process is connected, and exits if it stays orphaned for too long.

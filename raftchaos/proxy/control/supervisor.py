@@ -7,9 +7,6 @@ only when one is needed.
 
 If the process that it finds runs other code than is installed now, the supervisor starts a new one and passes the
 listening sockets to it. The old process then *drains*: it keeps its connections until their clients close them.
-
-A fault's *key* is its unique ID, and its *effects* are counters of what it has affected. A *traffic bucket* holds the
-statistics for one second.
 """
 
 from __future__ import annotations

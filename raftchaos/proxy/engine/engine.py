@@ -1,7 +1,5 @@
 """The sans-I/O state machine of one proxied connection: it receives events and returns commands.
 
-A toxic *shapes* data by deciding when each byte is sent. An *exchange* is a request with its response.
-
 The engine combines three parts. The *toxic chain* tracks which faults apply to the connection. The *HTTP filter* parses
 messages and calls the toxics that act on them, or delegates to the filter of another protocol. The *pipeline* delays
 the resulting bytes and handles half-closes and backpressure.
@@ -11,10 +9,9 @@ for parsing. If a fault is later injected in the middle of a keep-alive connecti
 next request starts and which responses are outstanding. While the engine is not passive, all data goes through
 `on_data`.
 
-The *fast path* is code in the caller that relays simple traffic without the engine, and reports to the engine
-afterward. A connection is *opaque* if its protocol is not parsed; the *opaque timer* estimates the response times of
-such a connection. A *real client* is any client other than the Kubernetes kubelet, whose health probes can be exempt
-from faults.
+The caller relays simple traffic on the fast path, without the engine, and reports to the engine afterward. The *opaque
+timer* estimates the response times of an opaque connection. A *real client* is any client other than the Kubernetes
+kubelet, whose health probes can be exempt from faults.
 
 All times are CLOCK_BOOTTIME seconds. Private methods append their commands to the list `out`.
 """

@@ -2,9 +2,6 @@
 
 It simulates a link that carries one slice of data at a time. Each slice is sent when its last byte would have crossed
 that link.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
-*effect* is a set of named counters that report what it has done.
 """
 
 from __future__ import annotations

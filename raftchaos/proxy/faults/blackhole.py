@@ -1,10 +1,6 @@
 """The `blackhole` fault, which holds back data as if a cable had been unplugged.
 
 The connection stays open, unless the parameters close it after a delay or when the fault is reverted.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. A toxic *shapes*
-data by deciding which bytes are sent, and when. The fault's *effect* is a set of named counters that report what it has
-done.
 """
 
 from __future__ import annotations

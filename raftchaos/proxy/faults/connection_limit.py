@@ -1,7 +1,4 @@
-"""The `connection_limit` fault, which resets new connections while `maxConnections` or more connections are open.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
-"""
+"""The `connection_limit` fault, which resets new connections while `maxConnections` or more connections are open."""
 
 from __future__ import annotations
 

@@ -4,8 +4,7 @@ If the proxy simply closed its port, the refused connections could not be counte
 them. The proxy's listener therefore accepts and resets the first connections, like a server that is shutting down. Once
 those resets prove that clients are connecting, the listener closes the port.
 
-If the fault selects only some connections, the port must stay open. Each selected connection is then reset by a
-*toxic*, the object that applies a fault to one connection.
+If the fault selects only some connections, the port must stay open. Each selected connection is then reset by a toxic.
 """
 
 from __future__ import annotations

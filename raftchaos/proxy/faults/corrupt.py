@@ -1,9 +1,6 @@
 """The `corrupt` fault, which changes random bytes, or drops the second half of randomly chosen bursts.
 
 A *burst* is the data returned by one read from the socket.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
-*effect* is a set of named counters that report what it has done.
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
 """The `grpc` fault, which fails gRPC calls with a status, aborts them after some messages, or delays them.
 
 It needs to read the HTTP/2 traffic, so either the connection must be unencrypted or the proxy must terminate TLS.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
-*effect* is a set of named counters that report what it has done.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""The `half_open` fault, which silences the connections that were open before it began.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
-"""
+"""The `half_open` fault, which silences the connections that were open before it began."""
 
 from __future__ import annotations
 

@@ -2,9 +2,6 @@
 
 The parameter `ending` decides what happens next: the connection is reset or closed, the response stalls, the
 response ends as if it were complete, or a stream ends with the error event of a model provider.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
-a request with its response.
 """
 
 from __future__ import annotations

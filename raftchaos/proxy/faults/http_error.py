@@ -2,8 +2,7 @@
 
 The service never sees those requests, and the connection stays open.
 
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
-a request with its response. A *decision ID* identifies one random decision, so that the same seed reproduces it.
+A *decision ID* identifies one random decision, so that the same seed reproduces it.
 """
 
 from __future__ import annotations

@@ -4,9 +4,6 @@ Each error appears in the same responses and fields in which a real broker would
 responds without forwarding the request. If only some of a request's topics match, the others are forwarded and the
 errors are merged into the broker's response. In three cases, the proxy forwards the whole request and rewrites the
 response: for Metadata requests, for errors that a broker reports after it has written the records, and for throttling.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
-*effect* is a set of named counters that report what it has done.
 """
 
 from __future__ import annotations

@@ -3,9 +3,6 @@
 The parameter `match` selects traffic by its properties, and `sample` selects a share of the clients. If either refers
 to properties of HTTP requests, only the selected requests and responses are delayed. Otherwise, all data of the
 selected connections is delayed. With `call`, each selected call is delayed once, however its data is split.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
-a request with its response. The fault's *effect* is a set of named counters that report what it has done.
 """
 
 from __future__ import annotations

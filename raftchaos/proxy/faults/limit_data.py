@@ -1,7 +1,4 @@
-"""The `limit_data` fault, which closes a connection after `limitBytes` have passed in one direction.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
-"""
+"""The `limit_data` fault, which closes a connection after `limitBytes` have passed in one direction."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""The `limit_time` fault, which closes a connection `limitMs` after its first byte.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
-"""
+"""The `limit_time` fault, which closes a connection `limitMs` after its first byte."""
 
 from __future__ import annotations
 

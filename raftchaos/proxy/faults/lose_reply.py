@@ -3,7 +3,7 @@
 The connection ends only when the whole reply has arrived. A server may send the start of a reply before it has finished
 its work, and would abandon that work if it lost the connection.
 
-This fault always acts on single calls, so each of its *toxics* holds the state of the fault for one call.
+This fault always acts on single calls, so each of its toxics holds the state of the fault for one call.
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
 """The `rate_limit` fault, which limits the rate of HTTP requests with a token bucket.
 
 Requests that exceed the limit get status 429 and a Retry-After header.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
-a request with its response.
 """
 
 from __future__ import annotations

@@ -2,8 +2,6 @@
 
 The delay starts when the connection opens or the fault is injected, whichever is later. With `since: firstByte`, the
 delay starts only when the next byte arrives. With `call`, that is always the first byte of the selected call.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""The `slicer` fault, which forwards data in small pieces with a pause before each.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
-"""
+"""The `slicer` fault, which forwards data in small pieces with a pause before each."""
 
 from __future__ import annotations
 

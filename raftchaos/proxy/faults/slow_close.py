@@ -1,7 +1,4 @@
-"""The `slow_close` fault, which delays forwarding the end of a stream (TCP FIN).
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
-"""
+"""The `slow_close` fault, which delays forwarding the end of a stream (TCP FIN)."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """The `tls_handshake` fault, which presents an invalid certificate to new clients or delays their handshake.
 
-Other faults act through a *toxic*, an object that is attached to a connection and changes its traffic. Toxics are
-attached only after the handshake, which is too late for this fault. The proxy's listener therefore calls
-`selects_client` before each handshake, and applies the fault itself.
+Other faults act through toxics, which are attached only after the handshake, which is too late for this fault. The
+proxy's listener therefore calls `selects_client` before each handshake, and applies the fault itself.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""The `websocket` fault, which drops, delays or corrupts WebSocket messages, or closes the connection.
-
-A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
-*effect* is a set of named counters that report what it has done.
-"""
+"""The `websocket` fault, which drops, delays or corrupts WebSocket messages, or closes the connection."""
 
 from __future__ import annotations
 

@@ -2,10 +2,9 @@
 
 Requests are measured as the client experiences them, including the delays and errors that faults add. Each request is
 counted when it ends. Counts are grouped by *endpoint*: the request's method and path, with identifiers replaced by
-`{id}`. Once per second, the counts of all proxies are combined into a *traffic bucket*, which the main process fetches.
+`{id}`. Once per second, the counts of all proxies are combined into a traffic bucket, which the main process fetches.
 
-An *operation* is a database command or query, counted by its name. An *effect* is the set of named counters in which a
-fault records what it has done.
+An *operation* is a database command or query, counted by its name.
 
 - `counters` holds the totals of one proxy, and the outcomes of its requests in the current second.
 - `command_timer` measures the latency of the operations on one connection.

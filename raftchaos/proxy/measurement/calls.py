@@ -1,7 +1,7 @@
 """Records when clients call the servers behind the proxies.
 
-A *call* is one round trip: it begins when a client connects, or sends data after the server has responded. This needs
-no parser, so it also works for encrypted and unknown protocols. Commands that are sent together count as one call.
+Here a call begins when a client connects, or sends data after the server has responded. This needs no parser, so it
+also works for encrypted and unknown protocols. Commands that are sent together count as one call.
 
 Calls are recorded even while no experiment runs, because the time before an experiment shows the background traffic.
 """

@@ -4,11 +4,10 @@
 requests that ended in the current second, and is cleared when that second is aggregated.
 
 A request *ends* when the last byte of its response is sent to the client, after any delay that faults add. Its latency
-is the time from the arrival of its complete headers to its end. For *opaque* protocols, which the proxy does not parse,
-client data followed by server data counts as one *exchange*.
+is the time from the arrival of its complete headers to its end. For opaque protocols, client data followed by server
+data counts as one exchange.
 
-A *target* is a request's path and query as sent. An *endpoint* groups similar targets, as in `GET /orders/{id}`. A
-fault may apply to only a *sample* of the clients; the other clients are its *control group*.
+A *target* is a request's path and query as sent. An endpoint groups similar targets, as in `GET /orders/{id}`.
 
 For speed, outcomes are counted in plain dictionaries with integer keys, because this code runs for every request.
 """

@@ -1,7 +1,7 @@
-"""Latency and error measurement for *opaque* connections, whose protocol is not parsed.
+"""Latency and error measurement for opaque connections.
 
 In Redis, PostgreSQL, MySQL and most other protocols, client and server take turns. Latency and hangs can therefore be
-measured without a parser. An *exchange* lasts from the first bytes of a request to the first bytes of its response.
+measured without a parser. An exchange is timed from the first bytes of its request to the first bytes of its response.
 Regular expressions recognize two special cases: requests that the server answers late or never, and responses that
 report an outage.
 """

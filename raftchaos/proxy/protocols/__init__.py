@@ -8,8 +8,8 @@ know where the next message begins. Every connection starts as HTTP/1.1. Another
 if the first bytes identify another protocol. A connection that no filter can parse is *opaque*: its bytes are relayed
 unchanged, and faults that need messages count it as skipped.
 
-Parsers do not wait for complete messages. They yield *fragments*, consecutive bytes of one message, and buffer only
-what they need in order to continue, such as an incomplete header.
+An *exchange* is a request with its response. Parsers do not wait for complete messages. They yield *fragments*,
+consecutive bytes of one message, and buffer only what they need in order to continue, such as an incomplete header.
 
 - `base` defines `ProtocolFilter`, and `detect` selects the filter for a new connection.
 - `first_bytes` decides whether a connection that is said to be HTTP really is.
@@ -20,6 +20,4 @@ what they need in order to continue, such as an incomplete header.
 - `http_calls`, `sql_calls`, `opaque_calls` and the protocols' modules `calls` describe requests as calls.
 - `http1`, `http2`, `websocket`, `amqp`, `redis`, `postgres`, `mysql`, `mongodb`, `kafka` and `smtp` each implement
   one protocol.
-
-A *toxic* is the state and behavior of one fault on one connection.
 """

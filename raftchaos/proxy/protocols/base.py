@@ -1,7 +1,7 @@
 """The base class of protocol filters, which parse a protocol other than HTTP/1.1 so that toxics can act on it.
 
-The *engine* is the state machine of one connection; it calls the filter. A connection is *opaque* if its bytes are
-relayed without parsing. Methods do no I/O: they append commands, such as "send these bytes", to the list `out`.
+The connection's engine calls the filter. Methods do no I/O: they append commands, such as "send these bytes", to the
+list `out`.
 """
 
 from __future__ import annotations

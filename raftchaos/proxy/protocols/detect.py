@@ -1,8 +1,8 @@
 """Protocol detection: use the first bytes of a connection to identify a protocol other than HTTP/1.1.
 
-If the protocol has a `ProtocolFilter`, that filter parses the connection from then on. Any other connection is
-*opaque*: its bytes are relayed without parsing. In both cases, HTTP faults cannot affect the connection. Each HTTP
-fault reports this by incrementing a *skip counter*, whose name gives the reason, such as `skipped_redis`.
+If the protocol has a `ProtocolFilter`, that filter parses the connection from then on. Any other connection is opaque.
+In both cases, HTTP faults cannot affect the connection. Each HTTP fault reports this by incrementing a *skip counter*,
+whose name gives the reason, such as `skipped_redis`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The calls of an *opaque* connection, whose protocol is not parsed.
+"""The calls of an opaque connection.
 
 Client and server are assumed to take turns. A call starts with the first client data after a reply, and counts as
 answered at the first data from the server. Further data from the server belongs to the same reply.

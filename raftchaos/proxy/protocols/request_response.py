@@ -4,9 +4,8 @@ A fault can reject a request with an error in the server's own format. The filte
 first byte, even without a fault, so that a fault can start on a connection that has been open for hours. While a fault
 needs them, it also reports its calls, as `raftchaos.proxy.toxics.call_tracker` describes.
 
-A *fragment* is a sequence of consecutive bytes of one message. After a parse error, the connection becomes *opaque*:
-its bytes are relayed without parsing. Methods do no I/O: they append commands, such as "send these bytes", to the list
-`out`.
+After a parse error, the connection becomes opaque. Methods do no I/O: they append commands, such as "send these bytes",
+to the list `out`.
 """
 
 from __future__ import annotations

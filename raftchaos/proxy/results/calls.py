@@ -1,8 +1,7 @@
 """The calls that a service makes to its dependencies, as the proxies record them during a scan.
 
-A *call* is one request to a dependency together with its reply: an HTTP request, a Redis command, an SQL statement. Its
-*name* contains no values, and selects the call in the parameter `call` of any proxy fault. The *trace* is the sequence
-of all calls. It contains no payloads and no secrets.
+A call's name contains no values, and selects the call in the parameter `call` of any proxy fault. The *trace* is the
+sequence of all calls. It contains no payloads and no secrets.
 """
 
 from __future__ import annotations

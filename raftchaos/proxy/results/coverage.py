@@ -1,12 +1,12 @@
 """The coverage of a fault: how much of its target it affected, did not match, and could not affect.
 
-A fault reports named counters, its *effect*, because counters can be added up across targets, processes and nodes. This
+A fault reports its effect as named counters, because counters can be added up across targets, processes and nodes. This
 module is the only place that gives those counters a meaning. Each counter belongs to one of four groups:
 
 - `affected` counts what the fault *affected*.
 - `NOT_MATCHED_COUNTERS` count what the fault left alone on purpose, because the experiment did not select it.
 - *Measurements* describe the effect in more detail, such as the number of delayed bytes.
-- Every other counter is a *miss*: a part of the target that the fault could not affect.
+- Every other counter is a miss: a part of the target that the fault could not affect.
 
 A miss keeps an experiment from passing. The last group is the default, so a new way to escape from a fault has that
 consequence until it is declared harmless here.

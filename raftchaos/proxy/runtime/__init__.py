@@ -1,15 +1,14 @@
 """The I/O layer of the proxy process: the sockets and timers that drive the sans-I/O engines.
 
-An *engine* is the state machine of one connection, and does no I/O itself. The *data plane* contains proxies, and a
-*proxy* contains connections. A *connection* has one engine and two *endpoints*: the client's socket and the service's
-socket. Data goes through the engine unless a shortcut applies: a *fast path* for small messages, or a *splice* inside
-the kernel for bulk transfers.
+The data plane contains proxies, and a proxy contains connections. A *connection* has one engine and two *endpoints*:
+the asyncio protocols of the client's socket and the service's socket. Data goes through the engine unless a shortcut
+applies: a *fast path* for small messages, or a *splice* inside the kernel for bulk transfers.
 
-A *lease* is a deadline that the main process of raftchaos keeps extending. Faults are reverted when it expires.
+The main process keeps extending the lease, and faults are reverted when it expires.
 
 The modules, starting with the highest level:
 
-- `data_plane` is the root object, with the timers for leases, pulses (faults that switch on and off) and statistics.
+- `data_plane` is the root object, with the timers for leases, pulses and statistics.
 - `fault_table` records which faults are active, under which lease, and what they have done.
 - `redirects` owns the rules that redirect a running program to a proxy, and closes its connections afterwards.
 - `http_guard` checks that redirected connections are HTTP, if that was stated. `http_query` asks a server.

@@ -4,13 +4,10 @@ A traffic bucket (`raftchaos.measurements.traffic_bucket`) holds the request cou
 one second. The aggregator also keeps running totals since the start of the process. Buckets and totals both limit the
 number of distinct names, such as those of endpoints, and count the rest as `OTHER`.
 
-A bucket counts *events*: requests, connections that switch protocols, and actions of faults. It counts them by
-*dimension*, such as type, status or endpoint.
+A bucket counts these events: requests, connections that switch protocols, and actions of faults. It counts them by
+dimension, such as type, status or endpoint.
 
-An *endpoint* is an HTTP method with a path, and an *operation* is a database command or query. *Outcomes* are request
-counts by status and latency; the status 0 means that there was no response. An *opaque* protocol is one that the proxy
-does not parse. A fault's *effect* is a set of named counters that report what it has done. A fault may apply to only a
-*sample* of the clients; the other clients are its *control group*.
+*Outcomes* are request counts by status and latency; the status 0 means that there was no response.
 """
 
 from __future__ import annotations

@@ -1,10 +1,6 @@
 """A proxied connection, which feeds socket events to its engine and executes the engine's commands.
 
-The *engine* is the connection's state machine. It parses traffic and applies faults, but does no I/O. It is *passive*
-while no fault is active. An *endpoint* is the asyncio protocol of one of the two sockets. A *lease* is the deadline at
-which faults are reverted unless the main process extends it.
-
-Data takes one of three routes. Small messages usually take a *fast path*, which forwards them at once and replays them
+Data takes one of three routes. Small messages usually take the fast path, which forwards them at once and replays them
 to the engine later (`raftchaos.proxy.runtime.fast_path`). Bulk transfers are *spliced* from socket to socket inside the
 kernel (`raftchaos.proxy.runtime.splice`). Everything else goes through the engine.
 

@@ -1,13 +1,11 @@
-"""The root object of the *data plane*, the process that runs all proxies of a node.
+"""The root object of the data plane.
 
 `DataPlane` owns the proxies, their shared resources and the table of active faults. It carries out the requests that
 the node's main process sends through the control socket. It also runs three kinds of timer:
 
-- The lease timer reverts faults when their *lease* expires. A lease is a deadline that the main process extends.
-- Each proxy's pulse timer switches its *pulses*, which are faults that turn on and off repeatedly.
-- The bucket timer closes the current *traffic bucket*, which holds the statistics of one second.
-
-A fault's *effect* is a set of named counters that report what it has done.
+- The lease timer reverts faults when their lease expires.
+- Each proxy's pulse timer switches its pulsing faults on and off.
+- The bucket timer closes the current traffic bucket.
 """
 
 from __future__ import annotations

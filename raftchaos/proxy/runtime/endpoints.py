@@ -1,9 +1,9 @@
 """The two endpoints of a proxied connection: asyncio protocols for the client's socket and the service's socket.
 
-An endpoint first offers its data to the *fast path*, a shortcut for small messages that no fault affects. If the fast
-path accepts the data, the endpoint writes it directly to the opposite socket. All other data and events are reported to
-the connection, which implements `EndpointHandler`. Large reads are reported in slices, under a budget of time for each
-iteration of the event loop (`raftchaos.proxy.runtime.work_budget`). Later events wait behind them.
+An endpoint first offers its data to the fast path. If the fast path accepts the data, the endpoint writes it directly
+to the opposite socket. All other data and events are reported to the connection, which implements `EndpointHandler`.
+Large reads are reported in slices, under a budget of time for each iteration of the event loop
+(`raftchaos.proxy.runtime.work_budget`). Later events wait behind them.
 
 A *direction* is one of the two data streams: from the client to the service, or the reverse. Each endpoint reads one
 direction.

@@ -1,9 +1,7 @@
 """The fast path, which relays small messages without calling the engine for each of them.
 
-The *engine* is the state machine of one connection, which parses its traffic and applies faults.
-
 A *simple exchange* is a single HTTP/1.1 request that arrives complete in one read, followed by its response in one
-read. Nearly all traffic consists of these. A connection is *opaque* if its bytes are not parsed at all.
+read. Nearly all traffic consists of these.
 
 Without faults, `FastPath` forwards data at once and only records it, as pairs of one read from the client and one from
 the service. `ExchangeBatch` later parses many pairs in a row, which takes half as long as parsing each pair on arrival,

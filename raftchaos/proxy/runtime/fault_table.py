@@ -1,12 +1,11 @@
 """The table of the active faults of all proxies, with their leases and their effects.
 
-Each fault has a unique *key* and depends on a *lease*, a deadline that the main process keeps extending. There are two
-leases: `NODE_LEASE`, which the cluster grants for the faults of experiments, and one that lasts as long as the main
-process runs. When a lease expires, its faults end permanently, even if the lease is renewed afterward. Every method
-that changes the table and takes `now` checks the leases first.
+Each fault has a unique key and depends on a lease, which the main process keeps extending. There are two leases:
+`NODE_LEASE`, which the cluster grants for the faults of experiments, and one that lasts as long as the main process
+runs. When a lease expires, its faults end permanently, even if the lease is renewed afterward. Every method that
+changes the table and takes `now` checks the leases first.
 
-A fault's *effect* is a set of named counters that report what it has done. A *pulse* switches a fault on and off
-repeatedly; the fault stays in the table while it is off.
+A pulsing fault stays in the table while it is off.
 
 The table has no clock: callers pass the time in CLOCK_BOOTTIME seconds.
 """

@@ -1,9 +1,8 @@
 """A proxy with its listener, its open connections, and the faults that apply to them.
 
-Most faults act through the *engine*, the state machine of each connection. The proxy itself implements the faults that
-act before a connection is established: `connection_refused` closes the port, and `tls_handshake` delays handshakes or
-presents a bad certificate. A fault's *effect* is a set of named counters that report what it has done. A *lease* is a
-deadline that the main process keeps extending. Faults are reverted when their lease expires.
+Most faults act through the engine of each connection. The proxy itself implements the faults that act before a
+connection is established: `connection_refused` closes the port, and `tls_handshake` delays handshakes or presents a bad
+certificate. Faults are reverted when their lease expires.
 
 A proxy that terminates TLS may read the ClientHello before the handshake, for two purposes:
 

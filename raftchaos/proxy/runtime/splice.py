@@ -2,8 +2,8 @@
 
 The kernel moves the data from one socket through a pipe to the other, without copying it into this process. That halves
 the CPU time of large transfers, but is slower for small messages. `ConnectionSplicer` therefore starts a splice only
-after a large read, and only for bytes that the connection's parser (its *engine*) does not need to inspect. The normal
-asyncio transport takes over again after an error, at the end of the stream, or after a series of small reads.
+after a large read, and only for bytes that the connection's engine does not need to inspect. The normal asyncio
+transport takes over again after an error, at the end of the stream, or after a series of small reads.
 
 `Splice` moves the data of one direction from its *source* socket to its *sink* socket. `SplicePoller` watches the
 sockets of all splices. Directions are numbered 0 and 1, so `1 - direction` is the opposite direction.

@@ -1,6 +1,6 @@
 """The shared parameters of the proxy faults, which select the connections and requests that a fault affects.
 
-A *matcher* (`match`) selects traffic by its properties. A *sample* selects a stable percentage of the users, and leaves
+A *matcher* (`match`) selects traffic by its properties. A `sample` selects a stable percentage of the users, and leaves
 the others as a control group. `probability` then selects a random share of the traffic that both have selected. `call`
 narrows a fault down to single calls, such as the second COMMIT, in any protocol.
 """

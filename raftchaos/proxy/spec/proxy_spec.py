@@ -1,8 +1,7 @@
 """The specifications of proxies and faults that the main process sends to the data plane (the proxy process).
 
 Both processes belong to a peer. The specifications are validated when they are decoded, so the receiver does not have
-to check them. Each fault is covered by a *lease*: a deadline at which the fault is reverted unless the lease is
-renewed.
+to check them. Each fault is covered by a lease.
 """
 
 from __future__ import annotations

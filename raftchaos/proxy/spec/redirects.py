@@ -1,4 +1,4 @@
-"""The messages about *redirects*, which send the connections of running programs to a transparent proxy."""
+"""The messages about redirects, which send the connections of running programs to a transparent proxy."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@ connection looks as if the client had never requested TLS. See "SSL Session Encr
 documentation, and "Connection Phase" in MySQL's. In SMTP, the command STARTTLS (RFC 3207) does reach the server, and
 each side then gets TLS of its own.
 
-The client's *endpoint* is the asyncio protocol that would own the socket without this layer.
+The client's endpoint would own the socket without this layer.
 """
 
 from __future__ import annotations

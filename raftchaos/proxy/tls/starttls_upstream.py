@@ -4,7 +4,7 @@ A MySQL client that uses TLS sends its password in clear text for a first login 
 server accepts that only over TLS. The server may also require TLS. So the client's SSLRequest is repeated to the
 server. An SMTP server has already received the client's STARTTLS.
 
-The server's *endpoint* is the asyncio protocol that would own the socket without this layer.
+The server's endpoint would own the socket without this layer.
 """
 
 from __future__ import annotations

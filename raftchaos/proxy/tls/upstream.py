@@ -1,4 +1,4 @@
-"""TLS from a proxy to its *upstream*: the real service behind the proxy, such as a payment provider."""
+"""TLS from a proxy to its upstream, such as a payment provider."""
 
 from __future__ import annotations
 

@@ -1,17 +1,14 @@
 """The byte pipeline of one connection: delays, half-closes and backpressure in both directions.
 
-A toxic *shapes* data by deciding when each byte is sent.
-
 Each toxic that shapes a direction is a *stage* with its own delay queue. Data passes through the stages in the order of
 their faults. When a fault is reverted, the data queued in its stage moves on to the next stage. The queues of the other
-stages are not flushed. The end of a stream (EOF) travels through the same stages after the data, as an empty chunk.
-The caller sets `input_ended`, the next `advance` feeds the EOF into the first stage, and `eof_sent` is set when it has
-left the last one. `cut` instead inserts an EOF behind the stage of one toxic.
+stages are not flushed. The end of a stream (EOF) travels through the same stages after the data, as an empty chunk. The
+caller sets `input_ended`, the next `advance` feeds the EOF into the first stage, and `eof_sent` is set when it has left
+the last one. `cut` instead inserts an EOF behind the stage of one toxic.
 
-While a fault needs to know the *calls* of the connection, data is labeled with its call as it enters the pipeline.
+While a fault needs to know the calls of the connection, data is labeled with its call as it enters the pipeline.
 
-An *exchange* is an HTTP request with its response. The *fast path* is code that relays simple traffic without this
-pipeline. Methods append the resulting commands to the list `out`.
+Methods append the resulting commands to the list `out`.
 """
 
 from __future__ import annotations

@@ -1,17 +1,15 @@
 """The base classes of all proxy faults: `TrafficFault` and `Toxic`.
 
-A `TrafficFault` is one fault on one proxy. It selects connections and creates a `Toxic` for each of them. The toxic
-holds the state of the fault on that connection. The *engine*, which is the state machine of the connection, calls the
-toxic's hooks as traffic passes.
+A `TrafficFault` is one fault on one proxy. It selects connections and creates a `Toxic` for each of them. The engine
+calls the toxic's hooks as traffic passes.
 
 Both classes are sans-I/O: they receive events and return decisions. All times are CLOCK_BOOTTIME seconds. When a fault
 is injected, it starts numbering the connections, and the requests on each connection. Random decisions are hashes of
 these numbers and the fault's seed. The same seed therefore selects the same connections and requests.
 
-An *exchange* is an HTTP request with its response. UPSTREAM is the direction from the client to the service, and
-DOWNSTREAM the opposite. A toxic *shapes* a direction by deciding when its bytes are sent; each shaping toxic is one
-*stage* of the connection's pipeline. A fault's `sample` selects a share of the clients, and the other clients form the
-*control group*. A *call* is a request with its reply in any protocol; see `raftchaos.proxy.calls`.
+UPSTREAM is the direction from the client to the service, and DOWNSTREAM the opposite. Each toxic that shapes a
+direction is one stage of the connection's pipeline. A fault's `sample` selects a share of the clients, and the other
+clients form the control group.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Editing of HTTP/1.1 messages in transit.
 
-An *edit* is the set of changes that one fault makes to one message. An edit receives the *head* (the start line and
-headers) as a list of lines, and the body as *content*: the bytes without any chunk framing. Once editing has begun, it
-continues to the end of the message, because the recipient expects the framing that the edited head announces.
+An *edit* is the set of changes that one fault makes to one message. An edit receives the head as a list of lines, and
+the body as *content*: the bytes without any chunk framing. Once editing has begun, it continues to the end of the
+message, because the recipient expects the framing that the edited head announces.
 
 If an edit needs the decoded content of a compressed body, the message is forwarded uncompressed. Its length is then not
 known in advance, so it is sent in chunks.

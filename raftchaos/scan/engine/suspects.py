@@ -1,7 +1,7 @@
 """Chooses what must run again. A workload only reports facts, such as the damage that it has found after some trial.
 
-A batch only *screens*: its trials share their runs, so what it shows may be chance, or the doing of another trial.
-Each *suspect* therefore runs alone afterward. In the order of their urgency, the suspects are:
+A batch only *screens*: its trials share their runs, so what it shows may be chance, or the doing of another trial. Each
+suspect therefore runs alone afterward. In the order of their urgency, the suspects are:
 
 1. A trial in which a check has seen a weakness that is no finding yet. It gets a control and a repetition.
 2. A trial that has shown something suspicious which a control may explain.

@@ -1,4 +1,4 @@
-"""The *effect* of a request: the rows, messages, mails and other writes that it makes permanent.
+"""The effect of a request: the rows, messages, mails and other writes that it makes permanent.
 
 The usual effect is what all normal sends agree on, including the work after the response, and without what the idle
 service writes. The checks of data compare the effect of a trial with it.

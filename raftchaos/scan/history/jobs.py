@@ -1,6 +1,6 @@
 """The trials of a scan of a worker, and what became of their jobs.
 
-A *worker* is a program that takes jobs from a queue. Each *trial* enqueues jobs of its own, injects one kind of fault,
+A *worker* is a program that takes jobs from a queue. Each trial enqueues jobs of its own, injects one kind of fault,
 and counts how often each job is done. Times are in seconds.
 """
 

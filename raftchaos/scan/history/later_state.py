@@ -5,7 +5,7 @@ normal run, which is watched in the same way:
 
 - A value *was right* if the normal run leaves it alone.
 - The job's *work* is what the normal run writes and changes.
-- Any other new value may *record* that the job has failed, whatever its words are.
+- Any other new value may record that the job has failed, whatever its words are.
 """
 
 from __future__ import annotations

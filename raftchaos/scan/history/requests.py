@@ -1,4 +1,4 @@
-"""The history of a trial in which a request is sent. If it is sent more than once, each send is a *copy*."""
+"""The history of a trial in which a request is sent."""
 
 from __future__ import annotations
 

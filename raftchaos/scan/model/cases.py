@@ -1,4 +1,4 @@
-"""A *case* is one check at one *site*, which is usually one call of one request."""
+"""The cases of a scan. Each is one check at one site, which is usually one call of one request."""
 
 from __future__ import annotations
 

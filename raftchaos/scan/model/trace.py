@@ -1,7 +1,4 @@
-"""The data that a scan exchanges with the proxies: the faults of its trials, and the calls that they have seen.
-
-A *trial* is one request, or one run of a batch job, with a chosen set of faults.
-"""
+"""The data that a scan exchanges with the proxies: the faults of its trials, and the calls that they have seen."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the calls that may belong to a *job*, which is whatever the response of a request does not wait for.
+"""Finds the calls that may belong to a job, which is whatever the response of a request does not wait for.
 
 A call that has ended after the response is surely one. But a quick worker or thread may send its mail before the
 response, so outside writes, and the calls that follow a message to a broker, are candidates too. A trial holds the

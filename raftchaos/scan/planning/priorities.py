@@ -1,6 +1,6 @@
 """Rates the trials of requests, so that a scan has done its most valuable trials whenever it stops.
 
-A scan covers all parts of a service before it tests any of them in depth. It proceeds in *rounds*:
+A scan covers all parts of a service before it tests any of them in depth. It proceeds in rounds:
 
 1. Each writing request gets its most promising race and one retry, each pair one race in each order, and each
    dependency one outage (`first_round`). Each flow also gets one restart and one long outage for a job. These trials

@@ -1,8 +1,8 @@
 """Takes one run of a flow from trial to trial, so that a batch needs no new run and no recovery for each.
 
-An *attempt* is one trial at the step where the flow waits. If it fails, the flow stays paused, and the same bytes are
-sent again with the next fault. If it succeeds, the flow continues, and the next step gets its turn. A standalone
-request is treated like a step that is always at hand. A pair lets the flow continue only if it has gone as usual.
+An attempt is made at the step where the flow waits. If it fails, the flow stays paused, and the same bytes are sent
+again with the next fault. If it succeeds, the flow continues, and the next step gets its turn. A standalone request is
+treated like a step that is always at hand. A pair lets the flow continue only if it has gone as usual.
 
 An attempt counts only if it follows the request's path up to its fault (`planning.paths`). Damage that only the end of
 a request meets is not seen that way, so trials stay *unverified* until their request has worked again. A reset would

@@ -1,6 +1,6 @@
 """The faults and the recorders of a scan within its proxy process.
 
-The faults have a *lease*, which every command of the scan renews. If it ends while a fault is active, all faults are
+The faults have a lease, which every command of the scan renews. If it ends while a fault is active, all faults are
 reverted and no further one is accepted. The scan would otherwise attribute to its faults what has happened without
 them. Nothing here reads a clock: the caller passes the time in seconds since boot.
 """

@@ -1,7 +1,7 @@
 """Joins the findings that have one cause, so that one fix removes one finding.
 
-Each check names the *flaws* that would explain a weakness: a kind of mistake and its place, such as "ignores an error
-of COMMIT at mysql". Two findings have one cause if they name the same flaw, and no evidence tells them apart:
+Each check names the flaws that would explain a weakness: a kind of mistake and its place, such as "ignores an error of
+COMMIT at mysql". Two findings have one cause if they name the same flaw, and no evidence tells them apart:
 
 - *The code.* Different requests whose source lines are known to differ have different causes.
 - *The damage.* A flaw that is only inferred from the damage to some tables explains no damage to another table.

@@ -1,4 +1,4 @@
-"""The coverage of a scan: the *sites* at which it injects faults, and how many of them it has tested."""
+"""The coverage of a scan: the sites at which it injects faults, and how many of them it has tested."""
 
 from __future__ import annotations
 

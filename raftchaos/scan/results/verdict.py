@@ -1,7 +1,7 @@
 """The verdict of a scan. `decide` is the only function that weighs what a scan has seen and what it has missed.
 
 It reads the result that follows from the log of trials (`engine.trial_log`), after the workloads or the shards of a
-scan have been joined. A scan fails if it has a new finding. Otherwise it passes unless some *reason* prevents that:
+scan have been joined. A scan fails if it has a new finding. Otherwise it passes unless some reason prevents that:
 
 | kind         | what it is                                                     | it prevents a pass           |
 |--------------|----------------------------------------------------------------|------------------------------|

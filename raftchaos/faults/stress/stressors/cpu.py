@@ -1,7 +1,6 @@
 """The stressor that keeps CPUs busy for a percentage of the time.
 
-A *stressor* is the code that consumes a resource for a fault. This one runs stress-ng if it is installed, and otherwise
-forks processes that run a busy loop.
+It runs stress-ng if it is installed, and otherwise forks processes that run a busy loop.
 """
 
 from __future__ import annotations

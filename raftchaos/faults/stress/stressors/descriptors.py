@@ -1,7 +1,4 @@
-"""The stressor that uses up the host's file descriptors.
-
-A *stressor* is the code that consumes a resource for a fault.
-"""
+"""The stressor that uses up the host's file descriptors."""
 
 from __future__ import annotations
 

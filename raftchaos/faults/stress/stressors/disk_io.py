@@ -1,7 +1,6 @@
 """The stressor that keeps a disk busy with synced writes and uncached reads.
 
-A *stressor* is the code that consumes a resource for a fault. This one runs stress-ng if it is installed, and otherwise
-forks processes that do the I/O.
+It runs stress-ng if it is installed, and otherwise forks processes that do the I/O.
 """
 
 from __future__ import annotations

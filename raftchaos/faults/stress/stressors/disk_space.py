@@ -1,7 +1,6 @@
 """The stressor that fills a file system with one large file, leaving a reserve free.
 
-A *stressor* is the code that consumes a resource for a fault. Its method `work` is called repeatedly, and returns the
-seconds until the next call.
+Its method `work` is called repeatedly, and returns the seconds until the next call.
 """
 
 from __future__ import annotations

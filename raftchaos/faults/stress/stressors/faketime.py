@@ -1,8 +1,7 @@
 """The stressor of the `clock_offset` fault, which runs a command under libfaketime.
 
-A *stressor* is the code that a worker process runs while a fault is active. This one also counts the processes that see
-the shifted clock. A process sees that clock only if it gets the time from the C library. Having loaded libfaketime is
-not enough, because Go programs may load it and still call the kernel directly.
+It also counts the processes that see the shifted clock. A process sees that clock only if it gets the time from the C
+library. Having loaded libfaketime is not enough, because Go programs may load it and still call the kernel directly.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """The subprocesses that do a stressor's work: either stress-ng or forks of the worker process.
 
-A *stressor* is the code that consumes a resource for a fault, and the *worker* is the process that runs it. The kernel
-kills the subprocesses when the worker exits, for whatever reason.
+The kernel kills the subprocesses when the worker exits, for whatever reason.
 """
 
 from __future__ import annotations

@@ -7,7 +7,4 @@ number, so they are reproducible.
 - `connection`: faults that affect whole connections, regardless of their protocol.
 - `http`: faults that affect single HTTP requests. Those of `http_edit` edit requests or responses in transit.
 - `refusal`: faults that answer requests with the errors that a real server would send. `sql` does so for statements.
-
-A fault's *effect* is a set of named counters that report what it has done. An *exchange* is an HTTP request with its
-response. DOWNSTREAM is the direction from the service to the client.
 """

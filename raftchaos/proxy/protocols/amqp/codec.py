@@ -1,7 +1,7 @@
 """Splits an AMQP 0-9-1 stream into frames, and decodes methods.
 
 A frame consists of its type (1 byte), its channel (2), the size of its payload (4), the payload, and the byte 0xCE.
-pamqp decodes only complete frames, so the framing is done here, where large frames can be passed on in *fragments*.
+pamqp decodes only complete frames, so the framing is done here, where large frames can be passed on in fragments.
 
 A *table* is a map of arguments or properties. The proxy needs only a few entries of the client's properties, so tables
 stay encoded. Whether their other entries are valid is for the broker to decide.

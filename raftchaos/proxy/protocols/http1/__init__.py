@@ -6,6 +6,4 @@
 - `events` finds the boundaries of server-sent events and JSON lines.
 
 `raftchaos.proxy.wire.http1` parses the messages, and `raftchaos.proxy.wire.http1_edits` applies the edits.
-
-A *toxic* is the state and behavior of one fault on one connection.
 """

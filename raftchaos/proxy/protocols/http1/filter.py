@@ -1,7 +1,6 @@
 """The HTTP/1.1 filter, which lets toxics reply to requests and edit messages in transit.
 
-An *exchange* is a request with its response, and a *head* is the start line and headers of a message. Methods do no
-I/O: they append commands, such as "send these bytes", to the list `out`.
+Methods do no I/O: they append commands, such as "send these bytes", to the list `out`.
 
 A *local reply* (Envoy's term) is a response that a fault sends in place of the server's. Responses to pipelined
 requests are sent in request order, including local replies (RFC 9112, 9.3.2). An incomplete head is held back only

@@ -1,10 +1,9 @@
 """HTTP/1.1 message framing: split both streams into messages, and pair responses with requests (RFC 9112).
 
-The readers yield *fragments*, which are consecutive bytes of one message. Every input byte appears in exactly one
-fragment, in order. An incomplete *head* (the start line and headers) stays in the reader's `buffer` until it is
-complete. Once a stream turns out not to be HTTP, the rest of it is yielded as `RAW` fragments.
+The readers yield fragments. Every input byte appears in exactly one fragment, in order. An incomplete head stays in the
+reader's `buffer` until it is complete. Once a stream turns out not to be HTTP, the rest of it is yielded as `RAW`
+fragments.
 
-An *exchange* is a request with its response. A *local reply* is a response that a fault sends in place of the server's.
 A message is *simple* if it has at most one Content-Length and no other header that affects framing, expectations or
 upgrades. Faults report the requests that they miss because parsing has stopped in *counters*, whose names give the
 reason.

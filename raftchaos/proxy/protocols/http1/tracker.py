@@ -4,11 +4,10 @@ The tracker pairs responses with requests, records statistics, and keeps the sta
 in the middle of a connection. Every connection starts as HTTP/1.1. If it turns out to use another protocol, the tracker
 passes its data to that protocol's filter (see `raftchaos.proxy.protocols.detect`).
 
-An *exchange* is a request with its response. A *local reply* is a response that a fault sends in place of the server's.
-The *engine* is the connection's state machine, which owns this tracker.
+The connection's engine owns this tracker.
 
-A connection is *opaque* if its bytes are not parsed. The *opaque timer* then estimates response times from the traffic
-alone. Faults count the traffic that they cannot affect in named *counters*, such as `skipped_redis`.
+On an opaque connection, the opaque timer estimates response times from the traffic alone. Faults count the traffic that
+they cannot affect in named *counters*, such as `skipped_redis`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """A bridge from HTTP/1.1 to an upstream server that speaks only HTTP/2 (RFC 9113, 8).
 
-The bridge sits between the upstream socket and the *endpoint*. The endpoint is the proxy's `asyncio.Protocol` object
-that would otherwise use that socket directly. The endpoint and the rest of the proxy see an HTTP/1.1 connection.
-HTTP/1.1 clients can therefore reach the server, and all HTTP faults apply.
+The bridge sits between the upstream socket and the proxy's endpoint, which would otherwise use that socket directly.
+The endpoint and the rest of the proxy see an HTTP/1.1 connection. HTTP/1.1 clients can therefore reach the server, and
+all HTTP faults apply.
 """
 
 from __future__ import annotations

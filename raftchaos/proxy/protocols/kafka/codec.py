@@ -1,8 +1,7 @@
 """Framing and schema-driven encoding for Kafka's wire protocol (https://kafka.apache.org/protocol).
 
-A *frame* is a request or response with its four-byte size prefix, and a *fragment* is a part of a frame. A *schema*
-lists the fields of a message, and says in which protocol versions each field exists. *Flexible* versions use compact
-lengths and tagged fields (KIP-482).
+A *frame* is a request or response with its four-byte size prefix. A *schema* lists the fields of a message, and says in
+which protocol versions each field exists. *Flexible* versions use compact lengths and tagged fields (KIP-482).
 
 Decoding and then encoding reproduces the original bytes, including unknown tagged fields. A schema is allowed to stop
 before the end of a message, so that the rest of the message does not have to be buffered.

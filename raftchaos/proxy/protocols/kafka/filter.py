@@ -1,7 +1,6 @@
 """The protocol filter for Kafka, which pairs responses with requests and lets toxics change both.
 
-A *frame* is a request or response with its size prefix, and a *fragment* is a part of a frame. A *local response* comes
-from a fault, not from the broker.
+A *local response* comes from a fault, not from the broker.
 
 Brokers respond in the order of the requests (https://kafka.apache.org/protocol#protocol_network). A local response is
 therefore sent only after the responses to all earlier requests.

@@ -3,9 +3,6 @@
 The fields follow https://kafka.apache.org/protocol#protocol_messages, but some have shorter names here. In the schemas
 below, `F(name, kind, since, until)` defines a field that exists from version `since` to version `until`. If `kind` is a
 number, the field is an integer of that many bytes. An `until` of 99 means that all later versions have the field.
-
-A *frame* is a request or response with its four-byte size prefix. *Flexible* versions use compact lengths and tagged
-fields.
 """
 
 from __future__ import annotations

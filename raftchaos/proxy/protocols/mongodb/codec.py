@@ -1,7 +1,7 @@
 """Framing for MongoDB's wire protocol, and access to the BSON documents in its messages.
 
-A *fragment* is a sequence of consecutive bytes of one message. The *body* is the document that holds a command or its
-reply. BSON is handled by the package `bson` of pymongo, which is optional and is imported on first use.
+The *body* is the document that holds a command or its reply. BSON is handled by the package `bson` of pymongo, which is
+optional and is imported on first use.
 """
 
 from __future__ import annotations

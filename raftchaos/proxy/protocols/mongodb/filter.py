@@ -1,7 +1,7 @@
 """The protocol filter for MongoDB, which pairs replies with commands and lets toxics change both.
 
-A *fragment* is a part of a message. The filter answers no command itself: it sends the server a substitute and changes
-the reply, which keeps replies in order.
+The filter answers no command itself: it sends the server a substitute and changes the reply, which keeps replies in
+order.
 
 A driver's monitor keeps a *stream* open: one hello, to which the server replies whenever its role changes, and at least
 every ten seconds. When a toxic begins or ceases to change hellos, the filter inserts a reply into that stream. See

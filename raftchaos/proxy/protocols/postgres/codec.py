@@ -4,8 +4,7 @@ The parsers, called *readers*, find message boundaries. They skip the contents o
 statement from the client and the errors from the server. See
 https://www.postgresql.org/docs/current/protocol-message-formats.html.
 
-The *frontend* is the client, and the *backend* is the server. A *fragment* is a sequence of consecutive bytes that a
-reader yields.
+The *frontend* is the client, and the *backend* is the server.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 RESP is Redis' serialization protocol; see https://redis.io/docs/latest/develop/reference/protocol-spec/. The parsers
 read only the length fields and the first two words of each command, so large values cost little and are never buffered.
-They yield *fragments*, which are consecutive bytes of one command or reply.
+They yield fragments of commands and replies.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The *baseline* of a trial: the serial runs that it is compared with, and the quantities that are compared.
+"""The baseline of a trial: the serial runs that it is compared with, and the quantities that are compared.
 
 For copies, the effect of a single one is valid whatever their statuses. So they are always judged, but only by the
 writes that a single copy makes. For a pair, no order shows what a request may leave if it fails in a new way. So all of

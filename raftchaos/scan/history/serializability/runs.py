@@ -1,4 +1,4 @@
-"""A *run* is one trial as the oracle sees it: its responses, its total effect, and the sender of each call.
+"""One trial as the oracle sees it: its responses, its total effect, and the sender of each call.
 
 The *sender* of a call is the position of its request among those that the trial has sent. No call names its request, so
 the sender follows from the time: while only one request is in progress and not held, all calls are its own.

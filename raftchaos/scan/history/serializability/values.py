@@ -3,7 +3,7 @@
 The trace has only digests of values, and many values differ from run to run. So no single rule is enough. Each of these
 looks at another property, and applies only if the serial runs agree on it. The first difference is reported.
 
-These are the rules, in their order. *Copies* are races and retries of one request, and *pairs* races of two.
+These are the rules, in their order. "Copies" stands for races and retries of one request, and "pairs" for races of two.
 
 | rule                    | holds for       | the column …                                                      |
 |-------------------------|-----------------|-------------------------------------------------------------------|

@@ -1,7 +1,7 @@
 """Flows: series of HTTP requests that depend on each other, such as filling a cart and paying for it.
 
-Each request of a flow is a *step*, which the scan treats like any other request. The steps before it are its set-up,
-and those after it are its tear-down, so neither get faults.
+The scan treats each step of a flow like any other request. The steps before it are its set-up, and those after it are
+its tear-down, so neither get faults.
 
 - `runner` takes a flow up to a step, and later to its end. It works the same for both kinds of flow.
 - `sequence` is the flow that an Application declares.

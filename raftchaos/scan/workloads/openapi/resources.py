@@ -2,7 +2,7 @@
 
 The search is recursive, and remembers its results. For `POST /orders/{id}/items` with a field `product_id`:
 
-1. `goal_for` asks `_key` for the *key* of `{id}`, which is the value that names an order.
+1. `goal_for` asks `_key` for the key of `{id}`, which is the value that names an order.
 2. `_key` asks `result_of` for a working `POST /orders`, which starts again at 1. So parents precede their children.
 3. `_created_key` picks the identifier from that response, and `_confirm` reads the order back to make sure of it.
 4. `find_step` sends the request, and lets `_resolve` fill in `product_id`, with a product that is found as in 2.
