@@ -236,7 +236,7 @@ def check_writable(path: str) -> str:
         Refused: A stressor cannot or must not write there.
     """
     try:
-        real_path = os.path.realpath(path, strict=True)  # Otherwise, Python 3.13 leaves an unreadable link in place.
+        real_path = os.path.realpath(path, strict=True)  # Otherwise, an unreadable link would be left in place.
     except FileNotFoundError, NotADirectoryError:
         raise NotFound(f"found nothing at {path}, expected a folder", hint="choose a folder on this node") from None
     except OSError as error:  # For example /proc/1/root, which not every user may read.
