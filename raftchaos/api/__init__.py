@@ -14,12 +14,11 @@ the types of views are defined in `raftchaos.client.messages`, `raftchaos.verdic
 - `server` listens on TCP and on a Unix socket, and `auth` authenticates and authorizes each request.
 - `routes` is the table of routes, `route_spec` defines its entries, and `openapi` builds the OpenAPI document.
 - `handlers` contains the handlers. `context` gives them access to the peer, and `requests` validates their input.
-- `views` and `task_views` build the responses. `fault_periods` finds the times at which a task's faults were active.
+- `views` builds the responses. `fault_periods` finds the times at which a task's faults were active.
 - `moved_metrics` decides which Prometheus a report searches, and for whom.
 - `events` streams the cluster's events as server-sent events.
 - `forward` passes a request to another peer.
-- `fanout` queries the other peers, and `survey` combines the warnings and health scores that they have reported.
-- `objective_anomalies` collects the anomalies of their objectives.
+- `objective_anomalies` collects the anomalies of the other peers' objectives.
 - `interface` declares what the API needs from its peer, and `raftchaos.peer.backend` provides it.
 - `console` is the web console, and `toxiproxy` the toxiproxy-compatible API.
 """

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
+from raftchaos.analytics.results.views import NodeWarnings
 from raftchaos.api.interface import PeerServices
 from raftchaos.api.requests import int_parameter, wants_linearizable_read
 from raftchaos.api.views import EnvelopeFields, envelope, staleness_reason
@@ -21,6 +22,7 @@ from raftchaos.common.http_server.fair_queue import VIEW_THREAD_BUDGET, SlotPool
 from raftchaos.common.identity.callers import caller_queue_class
 from raftchaos.common.system.clock import Clock
 from raftchaos.experiments.validation.validator_pool import ValidatorPool
+from raftchaos.node.health.survey import Survey, build_survey
 from raftchaos.raft.no_quorum import no_quorum_hint, no_quorum_message
 
 CATCH_UP_TIMEOUT_SECONDS = 1.0
@@ -91,6 +93,12 @@ async def read_state(context: Context, request: web.Request) -> StateRead:
             stale_reason or f"this peer is at index {services.applied_index}, but the caller has seen {min_index}"
         )
     return StateRead(services.state, envelope(services.applied_index, stale_reason))
+
+
+async def survey_nodes(services: PeerServices, own: NodeWarnings, *, with_others: bool = True) -> Survey:
+    """Return the warnings and health of this node and, `with_others`, those that the other nodes have reported."""
+    reports = await services.health_reports() if with_others else None
+    return build_survey(own, reports, services.state, services.status().quorum)
 
 
 async def compute_view[T](function: Callable[..., T], *arguments: Any) -> T:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import contextlib
 
-from raftchaos.api.task_views import find_task
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.common.errors import Refused
+from raftchaos.verdicts.assembly.task_views import find_task
 from raftchaos.verdicts.results.tasks import TaskView
 
 

@@ -14,15 +14,13 @@ A *clustered upstream* is a service with several servers, each of which needs it
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.collection import CollectionState, QueryCheck, QueryProblem
-from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.resources import SeriesValue
-from raftchaos.analytics.results.views import HealthScore
+from raftchaos.analytics.results.views import HealthScore, Insight, NodeWarnings
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.client.messages.access import IssuedToken
 from raftchaos.client.messages.autopilot import RejoinBody
@@ -43,12 +41,14 @@ from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.measurements.traffic_totals import TrafficTotals
 from raftchaos.monitoring.peer_health import PeerHealth
+from raftchaos.node.fanout import FanoutResult
+from raftchaos.node.health.own_warnings import AnalystResults
 from raftchaos.node.health.reports import ReportedWarnings
+from raftchaos.node.observation.report_collector import PeerQueries, ReportCollector, TaskRecords
 from raftchaos.node.proxies.proxy_config import ProxyRecord
 from raftchaos.probes.runtime.query_process import QueryProcess
 from raftchaos.raft.replicated_log import ProposalResult, ReplicaStatus
 from raftchaos.verdicts.results.tasks import PlannedMetricProbe
-from raftchaos.verdicts.task_records.task_history import TaskRecord
 
 LAST_EVENT_NUMBER = 2**31 - 1
 """An upper bound on `EventId.number`. An ID with this number sorts after all events with the same log index."""
@@ -95,16 +95,6 @@ class EventGap:
 
     after: EventId
     before: EventId
-
-
-@dataclass(frozen=True, slots=True)
-class FanoutResult:
-    """The responses of other peers to one query, as raw bytes that the caller must validate."""
-
-    answers: Mapping[str, bytes]
-    """The response of each peer that answered, by name."""
-    unanswered: Mapping[str, str]
-    """The reason why each remaining peer did not answer, by name."""
 
 
 class AccessServices(Protocol):
@@ -255,23 +245,8 @@ class CollectorServices(Protocol):
         ...
 
 
-class AnalystServices(Protocol):
+class AnalystServices(AnalystResults, Protocol):
     """The peer's analyst: the child process that records metrics and answers analytics queries."""
-
-    @property
-    def report(self) -> AnalystReport:
-        """The latest report. Reading it does not start the analyst."""
-        ...
-
-    @property
-    def objectives(self) -> Mapping[str, ObjectiveAnalysis]:
-        """The latest results of this peer's objectives, by name."""
-        ...
-
-    @property
-    def is_down(self) -> bool:
-        """Whether the current warnings are unknown, because the analyst is stuck or is being restarted."""
-        ...
 
     async def query(self, what: str, **fields: Any) -> bytes:
         """Return the encoded response to a query.
@@ -297,20 +272,8 @@ class MetricsServices(Protocol):
         ...
 
 
-class OtherPeers(Protocol):
+class OtherPeers(PeerQueries, Protocol):
     """A client for the APIs of the cluster's other peers."""
-
-    async def query_all(
-        self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None
-    ) -> FanoutResult:
-        """Request `path` under /analytics from all other peers, or from `nodes`, in parallel and with a timeout.
-
-        A peer that does not answer, or whose response is too long, is listed in the result's `unanswered`.
-
-        Raises:
-            Busy: If too many such queries are in flight.
-        """
-        ...
 
     async def inventories(self, seconds: int) -> FanoutResult:
         """Let all other peers watch their connections for some seconds, and return their inventories."""
@@ -327,18 +290,6 @@ class OtherPeers(Protocol):
         Raises:
             Unreachable: If the other peer cannot be reached.
         """
-        ...
-
-
-class TaskRecords(Protocol):
-    """This peer's observations of tasks, from which reports are built."""
-
-    async def read(self, task: str) -> TaskRecord | None:
-        """Return this peer's record of a finished task, or None if it has none."""
-        ...
-
-    async def read_unfinished(self, task: str, until_ms: int) -> TaskRecord | None:
-        """Return this peer's record of an unfinished task up to `until_ms`, or None if the task is unknown."""
         ...
 
 
@@ -422,6 +373,11 @@ class PeerServices(Protocol):
         ...
 
     @property
+    def reports(self) -> ReportCollector:
+        """The component that builds the reports of tasks."""
+        ...
+
+    @property
     def records(self) -> TaskRecords:
         """This peer's observations of tasks."""
         ...
@@ -468,12 +424,12 @@ class PeerServices(Protocol):
         """Return the peer's liveness and readiness, for /healthz and /readyz."""
         ...
 
-    def health_score(self, *, exclude_faults: bool = False) -> HealthScore | None:
-        """Return the health of this node's services in the last minute, or None if there is no data.
+    def health_score(self) -> HealthScore | None:
+        """Return the health of this node's services in the last minute, or None if there is no data."""
+        ...
 
-        Args:
-            exclude_faults: Whether to count only the time during which no fault was active on this node.
-        """
+    def own_warnings(self, insights: Iterable[Insight] | None = None) -> NodeWarnings:
+        """Return this node's warnings and health; see `OwnWarnings.current`."""
         ...
 
     def active_faults(self) -> Sequence[ActiveFault]:

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from raftchaos.analytics.results.objective_cascades import find_cascades
 from raftchaos.analytics.results.views import Anomalies, UncheckedCause, UncheckedNode
 from raftchaos.api.context import compute_view
-from raftchaos.api.interface import FanoutResult, PeerServices
+from raftchaos.api.interface import PeerServices
+from raftchaos.node.fanout import FanoutResult
 
 _CONTEXT_SECONDS: Final = 86_400.0  # The earlier incidents show how often some follow each other by chance.
 

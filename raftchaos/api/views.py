@@ -13,7 +13,6 @@ from raftchaos.analytics.health import MIN_HEALTHY_SCORE, SATURATED_SHARE
 from raftchaos.analytics.results.recorded_metrics import metric_label
 from raftchaos.analytics.results.views import UncheckedCause
 from raftchaos.api.interface import PeerServices
-from raftchaos.api.survey import Survey
 from raftchaos.client.messages.autopilot import AutopilotView, MemberChangeView
 from raftchaos.client.messages.cluster import ClusterStatus, HaltView, NodeCounts, NodeView, NotificationCounts
 from raftchaos.client.messages.faults import FaultTypeView, ProxyView
@@ -25,6 +24,7 @@ from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_fault
 from raftchaos.common.schema.json_schema import schema_of
 from raftchaos.common.text import format_names
 from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.node.health.survey import Survey
 from raftchaos.node.proxies.proxy_config import ProxyRecord
 from raftchaos.raft.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.raft.replicated_log import ReplicaStatus

@@ -372,7 +372,7 @@ ANALYST_QUERY_TIMEOUT: Final = 20.0
 MAX_ANALYST_MESSAGE_BYTES: Final = 16 * 1024 * 1024
 """The maximum size of one message between the main process and the analyst.
 
-It must exceed `raftchaos.api.fanout.MAX_FANOUT_BYTES`.
+It must exceed `raftchaos.node.fanout.MAX_FANOUT_BYTES`.
 """
 MAX_FORECAST_MINUTES: Final = 30 * 1_440
 """A forecast covers at most 30 days."""

@@ -1,4 +1,7 @@
-"""Derive the cells of the dependency table from the reports of their experiments.
+"""Judge the cell of the dependency table that a finished task has tested.
+
+This happens when the task's report is collected. The report carries the cell, and both the leader, which stores it, and
+`raftchaos run`, which prints it, take it from there.
 
 A cell claims only what was seen. Any probe can show that a service degraded or stayed broken, but only the `service`
 probe shows that requests or work have met the fault. Without that, passing checks prove nothing.
@@ -6,7 +9,6 @@ probe shows that requests or work have met the fault. Without that, passing chec
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -68,15 +70,10 @@ def position_of(definition: CellDefinition) -> CellPosition | None:
     return CellPosition(definition.service, definition.dependency, FaultKind(definition.fault))
 
 
-def build_cells(positions: Mapping[str, CellPosition], reports: Iterable[TaskReport]) -> list[TableCell]:
-    """Return a cell for each experiment that has a position. The keys of `positions` are the experiments' names."""
-    reports_by_name = {report.task.name: report for report in reports}
-    return [
-        judge_cell(position, reports_by_name[name])
-        if name in reports_by_name
-        else TableCell(position=position, experiment=name, outcome=CellOutcome.NOT_TESTED)
-        for name, position in positions.items()
-    ]
+def with_cell(report: TaskReport, definition: CellDefinition | None) -> TaskReport:
+    """Return the report of a finished task with its judged cell, or unchanged if the task has none."""
+    position = None if definition is None else position_of(definition)
+    return report if position is None else replace(report, cell=judge_cell(position, report))
 
 
 def judge_cell(position: CellPosition, report: TaskReport) -> TableCell:

@@ -18,10 +18,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.common.errors import NotFound
-from raftchaos.dependency_table.cells import build_cells, judge_cell
+from raftchaos.common.errors import NotFound, Refused
 from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.table_cells import CellFinding, CellPosition, FaultKind, PastResult, TableCell
+from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, PastResult, TableCell
 from raftchaos.experiments.validation.cell import DIGEST_ANNOTATION, REPAIRED_ANNOTATION, RUN_ANNOTATION, acceptance_in
 from raftchaos.verdicts.results.report import TaskReport
 
@@ -32,6 +31,7 @@ if TYPE_CHECKING:
     from raftchaos.verdicts.report.junit import MissingReport
 
 _DIGEST_LENGTH: Final = 12
+_NO_CELL_ERROR: Final = "the peer's report has no cell of the table"
 
 
 def scenarios_of(orchestration: Document, documents: Sequence[Document]) -> list[dict[str, Any]]:
@@ -43,8 +43,6 @@ def scenarios_of(orchestration: Document, documents: Sequence[Document]) -> list
 
 def cell_positions(documents: Iterable[Document]) -> dict[str, CellPosition]:
     """Return the position in the dependency table of each experiment that has one, by the experiment's name."""
-    from raftchaos.experiments.table_cells import CellPosition
-
     return {
         document.name: position
         for document in documents
@@ -157,7 +155,7 @@ class TableRun:
 
         A report counts if its file is not among the `edited`, and its cell has passed, failed or is blocked.
         """
-        cells = [judge_cell(self.positions[report.task.name], report) for report in reports]
+        cells = [_cell_in(report) for report in reports]
         # If a later experiment has run on the same service, the user had repaired it by then.
         in_order = sorted(reports, key=lambda report: report.task.ended_ms)
         latest_reports = {self.positions[report.task.name].service: report for report in in_order}
@@ -173,10 +171,14 @@ class TableRun:
         ]
 
     def note_report(self, report: TaskReport | MissingReport) -> None:
-        """If an experiment has left a service broken, block the experiments of that service and of its callers."""
+        """If an experiment has left a service broken, block the experiments of that service and of its callers.
+
+        Raises:
+            Refused: The report has no cell, so the run cannot know whether it is safe to go on.
+        """
         if not isinstance(report, TaskReport) or report.task.name not in self.positions:
             return
-        if broken_service := judge_cell(self.positions[report.task.name], report).broken_service:
+        if broken_service := _cell_in(report).broken_service:
             affected = affected_services(broken_service, self.positions.values())
             for name, other in self.positions.items():
                 if other.service in affected:
@@ -188,27 +190,27 @@ class TableRun:
 
     def cells(self, reports: Iterable[TaskReport | MissingReport]) -> list[TableCell]:
         """Return all cells with their acceptances, their earlier results, and the reasons why some did not run."""
-        task_reports = {}
+        judged_cells = {}
         errors = {}
         for report in reports:
-            if isinstance(report, TaskReport):
-                task_reports[report.task.name] = report
-            elif report.error is not None:
-                errors[report.experiment] = report.error.message
+            if not isinstance(report, TaskReport):
+                if report.error is not None:
+                    errors[report.experiment] = report.error.message
+            elif report.cell is None:
+                errors[report.task.name] = _NO_CELL_ERROR
+            else:
+                judged_cells[report.task.name] = replace(report.cell, ended_ms=report.task.ended_ms)
         cells = []
-        for cell in build_cells(self.positions, task_reports.values()):
-            name = cell.experiment
-            ended_ms = task_reports[name].task.ended_ms if name in task_reports else None
-            cells.append(
-                replace(
-                    cell,
-                    ended_ms=ended_ms,
-                    acceptance=self._planned[name].acceptance,
-                    earlier=self._result_before(name, ended_ms),
-                    blocked_by=self._blockers.get(name) if ended_ms is None else None,
-                    error=errors.get(name),
-                )
+        for name, position in self.positions.items():
+            cell = judged_cells.get(name) or TableCell(
+                position=position,
+                experiment=name,
+                outcome=CellOutcome.NOT_TESTED,
+                blocked_by=self._blockers.get(name),
+                error=errors.get(name),
             )
+            earlier = self._result_before(name, cell.ended_ms)
+            cells.append(replace(cell, acceptance=self._planned[name].acceptance, earlier=earlier))
         return cells
 
     def _result_before(self, experiment: str, ended_ms: int | None) -> PastResult | None:
@@ -218,6 +220,15 @@ class TableRun:
             if result is not None and (ended_ms is None or result.ended_ms < ended_ms):
                 return result
         return None
+
+
+def _cell_in(report: TaskReport) -> TableCell:
+    if report.cell is None:
+        raise Refused(
+            f"{report.task.name} has no result: {_NO_CELL_ERROR}",
+            hint="run the same release of raftchaos here and on the peers",
+        )
+    return report.cell
 
 
 def with_repaired(experiment: Document, services: Sequence[str]) -> Document:

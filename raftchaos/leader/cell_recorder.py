@@ -1,14 +1,14 @@
 """Adds the result of each finished task to its cell of the dependency table, however the task was started.
 
-The result is judged from the task's report, as `raftchaos run` does for its table, so that both say the same. The
-replicated state shows which cells await a result, so a new leader completes what the old one has left.
+The result is the cell that the task's report carries. The replicated state shows which cells await a result, so a new
+leader completes what the old one has left.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Final
 
 from raftchaos.cluster.state.cells import CellHistory, CellResult, StoredCell
@@ -16,11 +16,10 @@ from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
 from raftchaos.cluster.state_machine.commands import RecordCellResult
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.verdict import Verdict
-from raftchaos.dependency_table.cells import judge_cell, position_of
 from raftchaos.experiments.table_cells import CellOutcome, TableCell
 from raftchaos.node.context import PeerContext
+from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.wakeups import watch_state
-from raftchaos.verdicts.results.report import TaskReport
 
 _RETRY_SECONDS: Final = 1.0
 
@@ -30,17 +29,11 @@ LOGGER = logging.getLogger(__name__)
 class CellRecorder:
     """Proposes the results that cells await. It acts only on the Raft leader."""
 
-    def __init__(
-        self,
-        peer: PeerContext,
-        *,
-        acting: Callable[[], bool],
-        build_report: Callable[[FinishedTask], Awaitable[TaskReport]],
-    ) -> None:
-        """Create the recorder. `acting` returns whether this peer leads, and `build_report` asks the nodes."""
+    def __init__(self, peer: PeerContext, reports: ReportCollector, *, acting: Callable[[], bool]) -> None:
+        """Create the recorder. `acting` returns whether this peer leads."""
         self._peer = peer
         self._acting = acting
-        self._build_report = build_report
+        self._reports = reports
         self._wake = watch_state(peer, lambda state: state.cells)
 
     async def run(self) -> None:
@@ -66,7 +59,7 @@ class CellRecorder:
             result = CellResult(cell.task, now_ms, Verdict.INCONCLUSIVE, CellOutcome.UNKNOWN.value)
             return cell.history.after(result, is_conclusive=False)
         summary = decode_summary(encoded_summary)
-        judged = await self._judge(cell, summary)
+        judged = await self._reported_cell(summary)
         if judged is None:
             has_failed = summary.verdict is Verdict.FAILED
             verdict = Verdict.FAILED if has_failed else Verdict.INCONCLUSIVE
@@ -75,12 +68,12 @@ class CellRecorder:
         result = CellResult(cell.task, summary.ended_ms, judged.verdict or summary.verdict, judged.outcome.value)
         return cell.history.after(result, is_conclusive=judged.is_conclusive)
 
-    async def _judge(self, cell: StoredCell, summary: FinishedTask) -> TableCell | None:
-        position = position_of(cell.definition)
-        if position is None:
-            return None
+    async def _reported_cell(self, summary: FinishedTask) -> TableCell | None:
+        peer = self._peer
+        now_ms = int(1000 * peer.clock.wall())
         try:
-            return judge_cell(position, await self._build_report(summary))
+            report = await self._reports.collect(summary, peer.state, peer.machine.applied_index, now_ms)
         except Exception:  # One task's data must not stop one leader after another.
-            LOGGER.exception("could not judge the report of task=%s for its cell", cell.task)
+            LOGGER.exception("could not collect the report of task=%s for its cell", summary.id)
             return None
+        return report.cell

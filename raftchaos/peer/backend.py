@@ -14,7 +14,6 @@ from raftchaos._version import VERSION
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.api.events import EventFeed
-from raftchaos.api.fanout import PeerFanout
 from raftchaos.api.metric_preview import preview_metric_probes
 from raftchaos.client.messages.cluster import StateDifference
 from raftchaos.cluster.admission.admission import admit
@@ -47,7 +46,9 @@ from raftchaos.node.agent.halts import LocalHalts
 from raftchaos.node.agent.revert_check import RevertChecker
 from raftchaos.node.agent.state_comparison import StateComparison
 from raftchaos.node.context import PeerContext
+from raftchaos.node.fanout import PeerFanout
 from raftchaos.node.health.drift_check import DriftChecker
+from raftchaos.node.health.own_warnings import OwnWarnings
 from raftchaos.node.health.processes import PeerProcesses
 from raftchaos.node.health.readiness import ReadinessMonitor
 from raftchaos.node.health.reports import HealthReports
@@ -59,6 +60,7 @@ from raftchaos.node.objectives.collector import Collector
 from raftchaos.node.observation.analytics_feed import AnalyticsFeed
 from raftchaos.node.observation.probe_manager import ProbeMultiplexer
 from raftchaos.node.observation.public_traffic import PublicTraffic
+from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.observation.report_store import ReportStore
 from raftchaos.node.proxies.proxy_config import ProxyRecord
 from raftchaos.node.proxies.proxy_manager import ProxyManager
@@ -110,6 +112,9 @@ class PeerBackend:
     drift_checker: DriftChecker
     records: ReportStore
     """The stored data from which reports are built."""
+    reports: ReportCollector
+    peers: PeerFanout
+    warnings: OwnWarnings
     probes: ProbeMultiplexer
     queries: QueryProcess
     reloader: Reloader
@@ -125,7 +130,6 @@ class PeerBackend:
         self.access = AccessManager(self.peer, self.identity)
         self.admission = Admission(self.access, self.replica, self.membership)
         self.metrics = MetricsExporter(self, self.clock, self.counts)
-        self.peers = PeerFanout(self.peer, self.identity)
         self.status = self.replica.status
         self.replication_lag = self.replica.replication_lag
         self.replica_metrics = self.replica.replica_metrics
@@ -133,6 +137,7 @@ class PeerBackend:
         self.restarts = self.children.restarts
         self.health = self.readiness.health
         self.health_score = self.node_health.score
+        self.own_warnings = self.warnings.current
         self.health_reports = self.report_exchange.current
         self.active_faults = self.agent.active_faults
         self.observed_faults = SingleFlight(self.executor.inventory)

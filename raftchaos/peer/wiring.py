@@ -15,12 +15,9 @@ from functools import partial
 from typing import Final
 
 from raftchaos._version import VERSION
-from raftchaos.analytics.results.views import NodeWarnings
 from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.events import EventFeed
-from raftchaos.api.handlers.reports import collect_report
 from raftchaos.api.server import ApiServer
-from raftchaos.api.survey import own_warnings, survey_nodes
 from raftchaos.cluster.autopilot.members import Departure
 from raftchaos.cluster.state.autopilot import RejoinOutcome
 from raftchaos.cluster.state_machine.commands import RegisterNode
@@ -56,10 +53,13 @@ from raftchaos.node.agent.state_comparison import StateComparison
 from raftchaos.node.config import PeerSettings
 from raftchaos.node.context import PeerContext
 from raftchaos.node.data_directory import DataDirectory
+from raftchaos.node.fanout import PeerFanout
 from raftchaos.node.health.drift_check import DriftChecker
+from raftchaos.node.health.own_warnings import OwnWarnings
 from raftchaos.node.health.processes import PeerProcesses
 from raftchaos.node.health.readiness import ReadinessMonitor
 from raftchaos.node.health.reports import HealthReports
+from raftchaos.node.health.survey import survey_cluster
 from raftchaos.node.joining.address_book import keep_address_book
 from raftchaos.node.joining.handover import Handover
 from raftchaos.node.joining.join import advertised_address, request_join, wait_for_membership
@@ -68,6 +68,7 @@ from raftchaos.node.joining.rejoin import Rejoiner, request_rejoin
 from raftchaos.node.kubernetes.duties import KubernetesDuties
 from raftchaos.node.log_clock import LogClock
 from raftchaos.node.observation.probe_manager import Monitoring
+from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.security.cert_rotation import CertificateManager
 from raftchaos.node.security.identity import PeerIdentity
 from raftchaos.node.services.dependency_lookup import DependencyLookup
@@ -181,11 +182,11 @@ class Peer:
         self.halts = LocalHalts(settings.data_dir, peer_context)
         self.agent = Agent(peer_context, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer_context)
-        self._certificate_manager: CertificateManager | None = None
-        if tls_identity is not None:
-            self._certificate_manager = CertificateManager(
-                tls_identity, peer_context, is_node=replica.is_connected_to_node
-            )
+        self._certificate_manager = (
+            None
+            if tls_identity is None
+            else CertificateManager(tls_identity, peer_context, is_node=replica.is_connected_to_node)
+        )
         self.member_polls = MemberPolls(peer_context, self._has_ca_key)
         self.membership = MembershipManager(peer_context, self.member_polls)
         self.autopilot = Autopilot(peer_context, self.membership, self.member_polls, acting=lambda: self.leader.acting)
@@ -218,7 +219,18 @@ class Peer:
         )
         self.drift_checker = DriftChecker(self.executor, self.lease_renewer.has_lease)
         self.feed = EventFeed(machine.events)
-        self.health_reports = HealthReports(peer_context, self._own_warnings)
+        own_warnings = OwnWarnings(
+            settings.name,
+            monitoring.analyst,
+            health_score=monitoring.health.score,
+            objectives=lambda: machine.state.objectives,
+            collection_states=monitoring.collector.states,
+            wall_clock=clock.wall,
+        )
+        self.health_reports = HealthReports(peer_context, own_warnings.current)
+        fanout = PeerFanout(peer_context, tls_identity)
+        reports = ReportCollector(settings.name, monitoring.report_store, fanout)
+        self.cell_recorder = CellRecorder(peer_context, reports, acting=lambda: self.leader.acting)
         self._kubernetes = KubernetesDuties(settings, peer_context)
         self._api_backend = PeerBackend(
             service_accounts=self._kubernetes.account_reviewer,
@@ -257,12 +269,15 @@ class Peer:
             probes=monitoring.probe_multiplexer,
             queries=monitoring.queries,
             reloader=reloader,
+            warnings=own_warnings,
+            peers=fanout,
+            reports=reports,
         )
         self.scheduler = Scheduler(
             peer_context,
             acting=lambda: self.leader.acting,
             resolve_pods=self._api_backend.resolve_pods,
-            ask_for_warnings=lambda: survey_nodes(self._api_backend, self._own_warnings()),
+            ask_for_warnings=lambda: survey_cluster(peer_context, own_warnings, self.health_reports),
         )
         self.pod_replacements = PodReplacementFinder(
             peer_context, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods
@@ -309,9 +324,6 @@ class Peer:
             observer_only=settings.observer,
             initial_voters=settings.voters,
         )
-
-    def _own_warnings(self) -> NodeWarnings:
-        return own_warnings(self._api_backend, int(1000 * self._clock.wall()))
 
     async def _ask_to_rejoin(self, tls_identity: PeerIdentity | None) -> RejoinOutcome:
         """Ask to rejoin, and delete the CA's key if this peer was removed for good.
@@ -399,7 +411,7 @@ class Peer:
                 self.leader.run(),
                 self.scheduler.run(),
                 self.pod_replacements.run(),
-                self._record_cells(),
+                self.cell_recorder.run(),
                 self.membership.run(),
                 self.autopilot.run(),
                 self.state_comparison.run(),
@@ -415,14 +427,6 @@ class Peer:
             if self._certificate_manager is not None:
                 group.create_task(self._certificate_manager.run())
                 group.create_task(self._show_join_hint())
-
-    async def _record_cells(self) -> None:
-        recorder = CellRecorder(
-            self._context,
-            acting=lambda: self.leader.acting,
-            build_report=lambda summary: collect_report(self._api_backend, summary, int(1000 * self._clock.wall())),
-        )
-        await recorder.run()
 
     async def _join_and_register(self) -> None:
         await wait_for_membership(self._settings, self._directory, self.replica, self._tls_identity)

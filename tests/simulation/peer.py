@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
-from raftchaos.api.survey import Survey
 from raftchaos.cluster.admission.capability import PROXY_FAULT_TYPES
 from raftchaos.cluster.autopilot.members import ZONE_LABEL, Departure
 from raftchaos.cluster.state.registry import Node
@@ -39,6 +38,7 @@ from raftchaos.node.agent.revert_check import RevertChecker
 from raftchaos.node.agent.sample_reporter import SampleReporter
 from raftchaos.node.context import PeerContext
 from raftchaos.node.data_directory import DataDirectory, StoredIdentity
+from raftchaos.node.health.survey import Survey
 from raftchaos.node.joining.join import wait_for_membership
 from raftchaos.node.joining.peer_replica import PeerReplica
 from raftchaos.node.joining.rejoin import Rejoiner

@@ -15,14 +15,14 @@ from raftchaos.analytics.insights.wording import worded_for
 from raftchaos.analytics.objectives.messages import HISTORY_SECONDS
 from raftchaos.analytics.results.recorded_metrics import base_name
 from raftchaos.analytics.results.views import Anomalies, HealthResponse, Insights
-from raftchaos.api.context import Context, compute_view, json_response, read_state
+from raftchaos.api.context import Context, compute_view, json_response, read_state, survey_nodes
 from raftchaos.api.fault_periods import fault_period, other_fault_periods
 from raftchaos.api.objective_anomalies import with_objective_anomalies
 from raftchaos.api.requests import int_parameter
-from raftchaos.api.survey import Survey, own_warnings, survey_nodes
-from raftchaos.api.task_views import find_task
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, UsageError
+from raftchaos.node.health.survey import Survey
+from raftchaos.verdicts.assembly.task_views import find_task
 
 MAX_SEASONS: Final = 4
 """The maximum number of seasonal periods of one decomposition."""
@@ -109,7 +109,7 @@ async def insights(context: Context, request: web.Request) -> web.StreamResponse
     """
     services = context.services
     response = msgspec.json.decode(await services.analyst.query("insights"), type=Insights)
-    own = own_warnings(services, context.now_ms(), response.insights)
+    own = services.own_warnings(response.insights)
     survey = Survey([own]) if "node" in request.query else await survey_nodes(services, own)
     objectives = survey.objectives(
         stored
@@ -129,7 +129,7 @@ async def insights(context: Context, request: web.Request) -> web.StreamResponse
 
 async def warnings(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the warnings and the health score of one node at once. `/status` has those of all nodes."""
-    return json_response(own_warnings(context.services, context.now_ms()))
+    return json_response(context.services.own_warnings())
 
 
 async def health(context: Context, request: web.Request) -> web.StreamResponse:

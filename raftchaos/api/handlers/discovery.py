@@ -10,13 +10,13 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from raftchaos.api.context import Context, compute_view, json_response, read_state
-from raftchaos.api.interface import FanoutResult
 from raftchaos.api.requests import int_parameter
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.schema.api_body import MissingNode
 from raftchaos.faults.discovery.join import join_inventories
 from raftchaos.faults.results.inventory import NodeInventory
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATCH_SECONDS, ServiceMap
+from raftchaos.node.fanout import FanoutResult
 
 
 async def service_map(context: Context, request: web.Request) -> web.StreamResponse:

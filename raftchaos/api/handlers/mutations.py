@@ -21,7 +21,6 @@ from msgspec.structs import replace
 from raftchaos.api.context import Context, await_write, compute_view, json_response
 from raftchaos.api.handlers.queries import node_not_found
 from raftchaos.api.requests import decode_body, parse_body, read_json_body, validate_task_id
-from raftchaos.api.task_views import find_task
 from raftchaos.api.views import node_view, proxy_view
 from raftchaos.client.messages.cluster import (
     HaltBody,
@@ -66,6 +65,7 @@ from raftchaos.experiments.validation.messages import PreviewBody
 from raftchaos.faults.spec.resolved import MAX_SEED
 from raftchaos.leader.planning.dry_run import dry_run_from_plain, pack_dry_run_state
 from raftchaos.leader.planning.objective_probes import resolve_objectives
+from raftchaos.verdicts.assembly.task_views import find_task
 from raftchaos.verdicts.results.tasks import CancelBody, PreviewResponse, RefusalView, RerunBody, TaskBody
 from raftchaos.verdicts.task_records.task_history import TaskRecord
 

@@ -13,10 +13,9 @@ from raftchaos.analytics.objective_file import validate_objectives
 from raftchaos.analytics.resources.catalog import Catalog, select_entries
 from raftchaos.analytics.results.collection import QueryCheck, QueryProblem, QueryProblemKind
 from raftchaos.analytics.spec.objective import PrometheusSource
-from raftchaos.api.context import Context, await_write, json_response, read_state
+from raftchaos.api.context import Context, await_write, json_response, read_state, survey_nodes
 from raftchaos.api.handlers.mutations import DOCUMENT_SOURCE
 from raftchaos.api.requests import parse_body
-from raftchaos.api.survey import own_warnings, survey_nodes
 from raftchaos.client.messages.cluster import RemovalResponse
 from raftchaos.client.messages.objectives import (
     Objectives,
@@ -38,7 +37,7 @@ _CONCURRENT_CHECKS: Final = 4
 async def objectives(context: Context, request: web.Request) -> web.StreamResponse:
     """List the objectives, each with its node and its state."""
     read = await read_state(context, request)
-    own = own_warnings(context.services, context.now_ms())
+    own = context.services.own_warnings()
     survey = await survey_nodes(context.services, own, with_others=bool(read.state.objectives))
     views = tuple(
         ObjectiveView(

@@ -9,10 +9,8 @@ import msgspec
 from aiohttp import web
 from prometheus_client.exposition import gzip_accepted
 
-from raftchaos.api.context import MAX_RAFT_INDEX, Context, compute_view, json_response, read_state
+from raftchaos.api.context import MAX_RAFT_INDEX, Context, compute_view, json_response, read_state, survey_nodes
 from raftchaos.api.requests import int_parameter
-from raftchaos.api.survey import own_warnings, survey_nodes
-from raftchaos.api.task_views import find_task, page_of_tasks, require_task
 from raftchaos.api.views import (
     EnvelopeFields,
     envelope,
@@ -32,6 +30,7 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.callers import CALLER
 from raftchaos.measurements.operations import sort_by_requests
 from raftchaos.monitoring.peer_health import PeerHealth
+from raftchaos.verdicts.assembly.task_views import find_task, page_of_tasks, require_task
 from raftchaos.verdicts.results.tasks import Tasks
 
 METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -44,7 +43,7 @@ async def status(context: Context, request: web.Request) -> web.StreamResponse:
     """
     with_others = request.query.get("otherNodes") != "false"
     # The survey comes first, because the state and its index must be read without a wait in between.
-    own = own_warnings(context.services, context.now_ms())
+    own = context.services.own_warnings()
     survey = await survey_nodes(context.services, own, with_others=with_others)
     read = await read_state(context, request)
     return json_response(status_view(context.services, survey, read.envelope))

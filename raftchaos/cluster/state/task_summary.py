@@ -2,7 +2,7 @@
 
 Among a fault's effects, `AFFECTED_COUNTER` counts the requests, processes or resources that it affected.
 
-The leader writes a summary (see `raftchaos.leader.planning.summarizing`), and proposes it with `FinishTask`. It takes
+The leader writes a summary (see `raftchaos.verdicts.assembly.summarizing`), and proposes it with `FinishTask`. It takes
 at most `limits.MAX_FINISHED_TASK_BYTES` bytes.
 """
 

@@ -21,7 +21,7 @@ from raftchaos.experiments.reasons.execution import EndHookFailed
 from raftchaos.experiments.resolved import HookAt
 from raftchaos.leader.planning.hooks import plan_end_hooks
 from raftchaos.leader.planning.planning_round import PlanningRound
-from raftchaos.leader.planning.summarizing import fit_summary, full_summary
+from raftchaos.verdicts.assembly.summarizing import fit_summary, full_summary
 from raftchaos.verdicts.evaluation import verdict
 
 Conclude = Callable[[Progress, Evaluation], verdict.Conclusion]

@@ -33,10 +33,10 @@ from raftchaos.common.records.record import from_plain, pack
 from raftchaos.common.text import clip
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.leader.planning.ending import summarize
-from raftchaos.leader.planning.summarizing import fit_summary
 from raftchaos.peer.conversion.scans import ScanHistory, ScanRecord, scans_in_snapshot
 from raftchaos.peer.conversion.verdicts import conclude_as_0_2_0
 from raftchaos.raft.replicated_log import CommittedEntry
+from raftchaos.verdicts.assembly.summarizing import fit_summary
 from raftchaos.verdicts.evaluation import verdict
 
 # The versions of the commands of each release. A log can hold several, because these releases continued each other's.

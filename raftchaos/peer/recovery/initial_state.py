@@ -26,7 +26,7 @@ from raftchaos.experiments.reasons.execution import RestoredFromBackup
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.leader.planning.ending import summarize
-from raftchaos.leader.planning.summarizing import fit_summary
+from raftchaos.verdicts.assembly.summarizing import fit_summary
 
 _RESTORED_EXPLANATION: Final = Explanation.of(None, RestoredFromBackup())
 

@@ -15,6 +15,7 @@ from raftchaos.analytics.results.moved import MovedMetrics
 from raftchaos.analytics.results.views import Anomaly
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse, MissingNode
 from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.table_cells import TableCell
 from raftchaos.measurements.call_units import CallUnit
 from raftchaos.measurements.operation_view import OperationView
 from raftchaos.measurements.probe_failures import ProbeFailure
@@ -242,5 +243,7 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """The calls through each of the other proxies."""
     diagnoses: tuple[ReportedDiagnosis, ...] = ()
     """Why the service failed, and what to change. It is empty unless the verdict is `failed`."""
+    cell: TableCell | None = None
+    """The result in the dependency table. It is absent while the task runs, and if its experiment tests no cell."""
     moved_metrics: MovedMetrics | None = None
     """The metrics in Prometheus that moved during the faults. It is absent if no Prometheus is known."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,12 +16,11 @@ from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.collection import CollectionState, QueryCheck
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis
 from raftchaos.analytics.results.resources import SeriesValue
-from raftchaos.analytics.results.views import HealthScore, Insight, Insights
+from raftchaos.analytics.results.views import HealthScore, Insight, Insights, NodeWarnings
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.api.events import EventFeed
-from raftchaos.api.interface import AnalystServices, EventGap, EventId, FanoutResult, ServiceAccountServices
+from raftchaos.api.interface import AnalystServices, EventGap, EventId, ServiceAccountServices
 from raftchaos.api.server import ApiServer
-from raftchaos.api.survey import own_warnings
 from raftchaos.client.api_client import Client
 from raftchaos.client.endpoints import Credentials
 from raftchaos.client.messages.access import IssuedToken
@@ -50,8 +49,11 @@ from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.measurements.traffic_totals import TrafficTotals
 from raftchaos.monitoring.peer_health import PeerHealth
+from raftchaos.node.fanout import FanoutResult
+from raftchaos.node.health.own_warnings import OwnWarnings
 from raftchaos.node.health.reports import ReportedWarnings
 from raftchaos.node.objectives.collector import uncollected_states
+from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.proxies.proxy_config import ProxyRecord
 from raftchaos.node.services.discovery import Discovery
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
@@ -268,6 +270,21 @@ class FakePeer:
             leader_ready=self.quorum and self._name == voters[0],
         )
 
+    def own_warnings(self, insights: Iterable[Insight] | None = None) -> NodeWarnings:
+        warnings = OwnWarnings(
+            self.name,
+            self.analyst,
+            health_score=self.health_score,
+            objectives=lambda: self.state.objectives,
+            collection_states=self.collector.states,
+            wall_clock=lambda: self._log.now_ms / 1000,
+        )
+        return warnings.current(insights)
+
+    @property
+    def reports(self) -> ReportCollector:
+        return ReportCollector(self.name, self.records, self.peers)
+
     def health_score(self, *, exclude_faults: bool = False) -> HealthScore | None:
         health = compute_health(self.name, self.measured)
         return replace(health, most_used_resource="cpu_percent") if health and "saturation" in self.measured else health
@@ -335,7 +352,7 @@ class FakePeer:
     async def health_reports(self) -> Mapping[str, ReportedWarnings]:
         self.asked.append(("reports", {}))
         return {
-            peer.name: ReportedWarnings(own_warnings(peer, self._log.now_ms), peer.report_age_seconds)
+            peer.name: ReportedWarnings(peer.own_warnings(), peer.report_age_seconds)
             for peer in self._log.peers
             if self.quorum and not peer.frozen
         }

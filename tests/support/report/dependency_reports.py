@@ -6,8 +6,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.api.handlers.reports import merge_report
-from raftchaos.api.interface import FanoutResult
 from raftchaos.cluster.state.dependency_calls import DependencyUse, StoredDependencyCalls
 from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation
 from raftchaos.cluster.state.progress import Progress
@@ -19,10 +17,12 @@ from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLo
 from raftchaos.experiments.reasons.steady_state import NotRecovered
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
-from raftchaos.leader.planning.summarizing import full_summary
 from raftchaos.measurements.call_units import CallUnit
 from raftchaos.measurements.probe_failures import ProbeFailure
+from raftchaos.node.fanout import FanoutResult
+from raftchaos.node.observation.report_collector import merge_report
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
+from raftchaos.verdicts.assembly.summarizing import full_summary
 from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.verdicts.evaluation.verdict import conclude
 from raftchaos.verdicts.results.report import TASK_PERIODS, TaskReport

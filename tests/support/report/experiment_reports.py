@@ -10,8 +10,6 @@ import msgspec
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
-from raftchaos.api.handlers.reports import merge_report
-from raftchaos.api.interface import FanoutResult
 from raftchaos.cluster.state import run_reasons, task_summary
 from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult
 from raftchaos.cluster.state.progress import Progress
@@ -30,6 +28,8 @@ from raftchaos.experiments.statuses import CoordinationMode, ReasonCategory, Tas
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.leader.planning.ending import summarize
 from raftchaos.measurements.probe_failures import UnexpectedStatus
+from raftchaos.node.fanout import FanoutResult
+from raftchaos.node.observation.report_collector import merge_report
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.verdicts.results.report import TaskReport

@@ -35,13 +35,13 @@ from raftchaos.analytics.analyst.supervisor import MAX_ANALYST_QUERIES, MAX_ANAL
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.views import InsightStatus
-from raftchaos.api.fanout import MAX_FANOUT_BYTES
 from raftchaos.common import limits
 from raftchaos.common.errors import AnalystUnavailable, Busy, NotFound, TooLarge
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.records.frames import frame_receiver
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.measurements.traffic_bucket import TrafficBucket
+from raftchaos.node.fanout import MAX_FANOUT_BYTES
 from raftchaos.node.health.score import NodeHealth
 from raftchaos.node.observation.analytics_feed import AnalyticsFeed
 from raftchaos.node.observation.public_traffic import PublicTraffic

@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.analytics.results.views import Crossing, InsightStatus, NodeWarnings, UncheckedCause
-from raftchaos.api.survey import Survey
 from raftchaos.cli.mcp.server import Tools
 from raftchaos.cluster.state_machine.commands import NodeFailed
+from raftchaos.node.health.survey import Survey
 from tests.support.analytics.insights import WARNING, filling_disk
 from tests.support.fakes.fake_peer import TERM, ReportingAnalyst, ServedPeers
 

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from raftchaos.api.task_views import reason_view
 from raftchaos.cli.tasks.hints import collect_corrections, unreached_request_hints
 from raftchaos.client.api_client import Client
 from raftchaos.common.schema.reason import NameSample
@@ -17,6 +16,7 @@ from raftchaos.experiments.reasons.execution import (
     FaultAffectedNothing,
     FaultFellShort,
 )
+from raftchaos.verdicts.assembly.task_views import reason_view
 from tests.support.api.task_views import step, task
 
 

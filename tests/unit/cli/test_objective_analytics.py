@@ -14,13 +14,13 @@ import pytest
 from raftchaos.analytics.analyst.protocol import ObjectivesUpdate
 from raftchaos.analytics.health import compute_health, objective_measurements
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
-from raftchaos.api.interface import FanoutResult
-from raftchaos.api.survey import Survey, own_warnings
 from raftchaos.cli.mcp.server import Tools
 from raftchaos.cluster.state.objectives import ObjectiveAccess
 from raftchaos.cluster.state_machine.commands import RegisterNode, ReportObjectiveAccess
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.leader.schedule_warnings import find_obstacle
+from raftchaos.node.fanout import FanoutResult
+from raftchaos.node.health.survey import Survey
 from tests.support.analytics.objectives import Shape, history, line, objective, raised, readings
 from tests.support.cli import AsyncCliRunner
 from tests.support.fakes.fake_analyst import FakeAnalyst
@@ -75,7 +75,7 @@ async def test_a_breach_counts_wherever_it_is_analyzed(served: ServedPeers, tmp_
     peer = await analyze_at_node_2(served, tmp_path, {"a": line(95)})
     status = await served.client.status()
     assert status.unsafe_reasons == ("objectives at risk: disks",)
-    survey = Survey([own_warnings(peer, int(1000 * time.time()))])
+    survey = Survey([peer.own_warnings()])
     assert find_obstacle(survey, ["node-3"], ["disks"]) == survey.warnings[0]
     assert find_obstacle(survey, ["node-2"], []) is None
     health = compute_health("node-2", {"saturation": 0.1, **objective_measurements(peer.analyst.objectives.values())})

@@ -8,12 +8,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.api.task_views import _observed_service, reason_view
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
 from raftchaos.dependency_table import formats, text
-from raftchaos.dependency_table.cells import build_cells, judge_cell
+from raftchaos.dependency_table.cells import judge_cell
 from raftchaos.experiments.reasons.assertions import DefectiveWrites, WritesVerified
 from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, NoOpenConnection
 from raftchaos.experiments.reasons.explanation import AnyReason
@@ -23,11 +22,12 @@ from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, 
 from raftchaos.experiments.reasons.steady_state import Confounded, NotRecoveredUnderFault, OtherTasksActive
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
-from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, PastResult
+from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, PastResult, TableCell
 from raftchaos.measurements.probe_failures import ProbeFailure, ResponseTimeout, SlowResponse, UnexpectedStatus
 from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.reports import fixes
 from raftchaos.reports.junit import Status
+from raftchaos.verdicts.assembly.task_views import _observed_service, reason_view
 from raftchaos.verdicts.report.junit import MissingReport, experiment_suite
 from raftchaos.verdicts.results.report import ProbeState, TaskReport
 from raftchaos.verdicts.results.tasks import AssertionOutcome, ObservedService
@@ -309,16 +309,20 @@ def test_the_table_mentions_the_errors_of_a_redirect() -> None:
     assert "did not count: shop → db, errors." in " ".join(text.build_table(cells).notes)
 
 
+def untested(experiment: str, position: CellPosition) -> TableCell:
+    return TableCell(position=position, experiment=experiment, outcome=CellOutcome.NOT_TESTED)
+
+
 def test_the_table_tells_an_experiment_that_has_not_run_from_an_event_that_does_not_apply() -> None:
-    positions = {"later": CUT_OFF, "next": replace(DOWN, fault=FaultKind.FAILOVER), BROKEN.task.name: DOWN}
-    table = text.build_table(build_cells(positions, [BROKEN]))
+    cells = [untested("later", CUT_OFF), untested("next", replace(DOWN, fault=FaultKind.FAILOVER))]
+    table = text.build_table([*cells, judge_cell(DOWN, BROKEN)])
     assert table.headers == ["dependency", "long outage", "failover"]
     assert table.rows == [["shop → db", "✗ did not recover (10 s)", "not run"], ["shop: one instance", "not run", "-"]]
 
 
 @pytest.mark.parametrize("form", ["html", "markdown", "junit"])
 def test_each_report_has_the_cells_and_the_advice(form: str) -> None:
-    cells = build_cells({BROKEN.task.name: replace(DOWN, dependency="<db>"), "later": CUT_OFF}, [BROKEN])
+    cells = [judge_cell(replace(DOWN, dependency="<db>"), BROKEN), untested("later", CUT_OFF)]
     document = formats.render(cells, [BROKEN, MissingReport("later")], form)
     for expected in ("did not recover", "not run", "long outage", "Restart shop", "Find what delays"):
         assert expected in document
@@ -327,7 +331,7 @@ def test_each_report_has_the_cells_and_the_advice(form: str) -> None:
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
 def test_the_report_has_the_details_of_each_experiment(form: str) -> None:
-    document = formats.render(build_cells({BROKEN.task.name: DOWN}, [BROKEN]), [BROKEN], form)
+    document = formats.render([judge_cell(DOWN, BROKEN)], [BROKEN], form)
     for expected in (f"{BROKEN.task.name}: failed", "Why it failed", "Calls through the proxies", BROKEN.task.id):
         assert expected in document
 

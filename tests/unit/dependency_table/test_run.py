@@ -9,18 +9,20 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.api.task_views import reason_view
 from raftchaos.cli.commands.run import run_exit_code
-from raftchaos.common.errors import InvalidDocument
+from raftchaos.common.errors import InvalidDocument, Refused
 from raftchaos.common.verdict import Verdict
 from raftchaos.dependency_table import formats, text
+from raftchaos.dependency_table.cells import with_cell
 from raftchaos.dependency_table.run import TableRun, with_repaired
+from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.reasons.execution import DependencyStayedDown, NoOpenConnection
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.table_cells import CellOutcome, CellPosition, FaultKind, PastResult
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.experiments.validation.loader import Document, load_files, parse_submission, resolve
 from raftchaos.measurements.probe_failures import UnexpectedStatus
+from raftchaos.verdicts.assembly.task_views import reason_view
 from raftchaos.verdicts.report.junit import MissingReport
 from raftchaos.verdicts.results.report import TaskReport
 from tests.support.report.dependency_reports import Check, database_report
@@ -47,7 +49,30 @@ def table_run(*experiments: Document) -> TableRun:
 
 def broken_report(name: str) -> TaskReport:
     report = database_report(UNAVAILABLE, UNAVAILABLE)
-    return replace(report, task=replace(report.task, name=name))
+    return changed_report(report, name=name)
+
+
+def changed_report(report: TaskReport, **task_fields: Any) -> TaskReport:
+    """Return a report with other fields in its task, and with the cell that a peer would then judge."""
+    task = replace(report.task, **task_fields)
+    return with_cell(replace(report, task=task), CellDefinition(*task.name.split("-")))
+
+
+def test_a_run_shows_the_cell_of_the_report_and_judges_nothing() -> None:
+    report = broken_report("api-db-down")
+    report = replace(report, cell=replace(report.cell, outcome=CellOutcome.RESUMED, finding=None))
+    run = table_run(experiment("api-db-down"), experiment("api-db-slow"))
+    run.note_report(report)
+    assert run.cells([report])[0] == replace(report.cell, ended_ms=report.task.ended_ms)
+    assert not run.is_blocked("api-db-slow")
+
+
+def test_a_report_without_a_cell_stops_the_run() -> None:
+    report = replace(broken_report("api-db-down"), cell=None)
+    run = table_run(experiment("api-db-down"), experiment("api-db-slow"))
+    with pytest.raises(Refused, match="has no cell"):
+        run.note_report(report)
+    assert run.cells([report])[0].error == "the peer's report has no cell of the table"
 
 
 def test_repaired_services_reach_the_cluster() -> None:
@@ -96,8 +121,8 @@ def test_a_resumed_run_skips_a_broken_service_until_it_is_repaired(
 def test_a_repair_need_not_be_stated_twice() -> None:
     run = table_run(*map(experiment, ["api-db-down", "api-db-slow", "api-db-errors"]))
     broken = broken_report("api-db-down")
-    later_task = replace(broken.task, name="api-db-slow", ended_ms=broken.task.ended_ms + 1, verdict=Verdict.PASSED)
-    run.adopt([broken, replace(broken, task=later_task)], (), ())
+    later = changed_report(broken, name="api-db-slow", ended_ms=broken.task.ended_ms + 1, verdict=Verdict.PASSED)
+    run.adopt([broken, later], (), ())
     assert not run.is_blocked("api-db-errors")
 
 
@@ -106,7 +131,7 @@ def test_a_dependency_that_stays_down_blocks_all_its_callers() -> None:
     run = table_run(*map(experiment, names))
     report = broken_report("api-db-restart")
     reasons = (reason_view(DependencyStayedDown("db", "restarts")),)
-    report = replace(report, task=replace(report.task, verdict=Verdict.INCONCLUSIVE, reasons=reasons))
+    report = changed_report(report, verdict=Verdict.INCONCLUSIVE, reasons=reasons)
     run.note_report(report)
     cells = run.cells([report])
     assert [cell.blocked_by for cell in cells] == [None, "db", "db", "db", None]
@@ -129,7 +154,7 @@ def test_an_acceptance_covers_neither_a_failed_revert_nor_what_did_not_run() -> 
     report = broken_report("api-db-down")
     cells = table_run(accepted, experiment("api-db-slow")).cells([report, MissingReport("api-db-slow")])
     assert run_exit_code([report.task], cells) == 4
-    report = replace(report, task=replace(report.task, status=TaskStatus.REVERT_FAILED))
+    report = changed_report(report, status=TaskStatus.REVERT_FAILED)
     assert run_exit_code([report.task], table_run(accepted).cells([report])) != 0
 
 
@@ -137,7 +162,7 @@ def test_an_acceptance_covers_neither_a_failed_revert_nor_what_did_not_run() -> 
 def test_an_event_that_does_not_apply_neither_passes_nor_fails_the_run(status: TaskStatus, exit_code: int) -> None:
     report = broken_report("api-db-failover")
     reasons = (reason_view(NoOpenConnection("dead_connections", "silent")),)
-    report = replace(report, task=replace(report.task, status=status, verdict=Verdict.INCONCLUSIVE, reasons=reasons))
+    report = changed_report(report, status=status, verdict=Verdict.INCONCLUSIVE, reasons=reasons)
     cells = table_run(experiment("api-db-failover")).cells([report])
     assert run_exit_code([report.task], cells) == exit_code
     assert ("Experiments: 1 did not apply." in text.build_table(cells).notes[0]) == (exit_code == 0)

@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.api.task_views import find_task
 from raftchaos.client.api_client import Client
 from raftchaos.client.messages.schedules import FiringView, FreezeView, ScheduleView
 from raftchaos.common.errors import Conflict, HostEnvironmentError, NoQuorum, Refused
@@ -28,6 +27,7 @@ from raftchaos.operator.metrics import OperatorMetrics
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.reconcile import FINALIZER, TASK_ANNOTATION, ExperimentResource
 from raftchaos.operator.schedules import ScheduleReconciler
+from raftchaos.verdicts.assembly.task_views import find_task
 from raftchaos.verdicts.results.tasks import Tasks
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 from tests.support.core_tasks import pod_step

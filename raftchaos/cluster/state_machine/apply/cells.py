@@ -1,7 +1,7 @@
 """Handlers that keep the results of the cells of the dependency table.
 
 A cell's outcome follows from the report of its task, which exists only once the task has finished. So the end of a task
-merely notes it in its cell. The leader then judges the report, and proposes the cell's new history.
+merely notes it in its cell. The leader then collects the report, and proposes the cell's new history.
 """
 
 from __future__ import annotations

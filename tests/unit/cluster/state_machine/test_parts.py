@@ -9,7 +9,6 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from raftchaos.api.task_views import find_task
 from raftchaos.cluster.admission import admission, capability
 from raftchaos.cluster.state import targeting, task_summary
 from raftchaos.cluster.state.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
@@ -48,8 +47,9 @@ from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.leader.planning.modes import OFFER_TIMEOUT, is_offer_expired
-from raftchaos.leader.planning.summarizing import fit_summary, full_summary
 from raftchaos.probes.spec.resolved import ResolvedProbe
+from raftchaos.verdicts.assembly.summarizing import fit_summary, full_summary
+from raftchaos.verdicts.assembly.task_views import find_task
 from raftchaos.verdicts.evaluation.verdict import Conclusion, conclude, step_failure
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.api.task_views import find_task, page_of_tasks
 from raftchaos.cli.views.task import tasks_table
 from raftchaos.cluster.state_machine.commands import RunFinished
 from raftchaos.experiments.resolved import SafetyLimits
+from raftchaos.verdicts.assembly.task_views import find_task, page_of_tasks
 from raftchaos.verdicts.wording.obstacle_text import run_reason_text
 from raftchaos.verdicts.wording.sentences import describe_explanation
 from tests.support.core.assertions import assert_refused

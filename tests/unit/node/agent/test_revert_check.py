@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.api.task_views import find_task
 from raftchaos.client.messages.reverts import RevertConfirmation, RevertObstacle
 from raftchaos.cluster.state_machine.commands import CancelTask, DismissFault, Halt, NodeFailed, RunFinished
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
 from raftchaos.common.errors import NoQuorum
 from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.verdicts.assembly.task_views import find_task
 from tests.support.agent.agent_driver import TIMEOUT_SECONDS, AgentCluster, status_is
 from tests.support.core.state_machine_driver import finish_command
 from tests.support.waiting import until

@@ -29,8 +29,8 @@ from raftchaos.experiments.probe_summaries import ResponseTimePercentiles, Store
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.service import ServiceFinding
 from raftchaos.experiments.secrets import without_secrets
-from raftchaos.leader.planning.summarizing import NOT_REACHED, full_summary, worst_status
 from raftchaos.proxy.results.coverage import Coverage
+from raftchaos.verdicts.assembly.summarizing import NOT_REACHED, full_summary, worst_status
 from raftchaos.verdicts.evaluation.verdict import Conclusion
 from raftchaos.verdicts.results.redaction import fault_view
 from raftchaos.verdicts.results.request_names import first_url

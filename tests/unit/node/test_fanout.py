@@ -11,13 +11,12 @@ from typing import Any
 
 import pytest
 
-from raftchaos.api.fanout import MAX_FANOUT_QUERIES, PeerFanout
-from raftchaos.api.interface import FanoutResult
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.common import limits
 from raftchaos.common.errors import Busy
 from raftchaos.common.identity.callers import CALLER, Caller
 from raftchaos.common.identity.roles import Role
+from raftchaos.node.fanout import MAX_FANOUT_QUERIES, FanoutResult, PeerFanout
 
 PROBLEM = b'{"code": "busy", "detail": "not\\u001b[31m now", "status": 503}'
 
@@ -64,7 +63,7 @@ async def serving(answers: dict[str, bytes | None]) -> AsyncIterator[PeerFanout]
 
 async def test_peers_with_invalid_or_no_responses_are_reported_with_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "FANOUT_TIMEOUT", 1.5)
-    monkeypatch.setattr("raftchaos.api.fanout.MAX_PEER_RESPONSE_BYTES", 1000)
+    monkeypatch.setattr("raftchaos.node.fanout.MAX_PEER_RESPONSE_BYTES", 1000)
     answers = {
         "good": http_response("200 OK", b"\x00anything"),
         "large": http_response("200 OK", b"x" * 2000),
@@ -100,7 +99,7 @@ async def test_a_busy_peer_does_not_delay_the_query() -> None:
 
 async def test_failed_peers_are_contacted_last(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "FANOUT_TIMEOUT", 1.5)
-    monkeypatch.setattr("raftchaos.api.fanout.FANOUT_CONCURRENCY", 1)
+    monkeypatch.setattr("raftchaos.node.fanout.FANOUT_CONCURRENCY", 1)
     async with serving({"failed-1": None, "failed-2": None, "good": http_response("200 OK", b"anything")}) as peers:
         result = await peers.query_all("health", {})
     assert result.answers == {"good": b"anything"}
@@ -109,7 +108,7 @@ async def test_failed_peers_are_contacted_last(monkeypatch: pytest.MonkeyPatch) 
 
 
 async def test_all_answers_together_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftchaos.api.fanout.MAX_FANOUT_BYTES", 1500)
+    monkeypatch.setattr("raftchaos.node.fanout.MAX_FANOUT_BYTES", 1500)
     async with serving({name: http_response("200 OK", b"x" * 1000) for name in "abc"}) as peers:
         result = await peers.query_all("health", {})
     assert len(result.answers) == 1

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.api.interface import FanoutResult
 from raftchaos.client.api_client import Client
 from raftchaos.client.endpoints import Credentials
 from raftchaos.cluster.state.registry import NodeStatus
@@ -34,6 +34,16 @@ _INVENTORY_TIMEOUT_SECONDS: Final = 10.0
 
 _Fetch = Callable[[Client, str], Awaitable[bytes]]
 """A request to the peer at an address."""
+
+
+@dataclass(frozen=True, slots=True)
+class FanoutResult:
+    """The responses of other peers to one query, as raw bytes that the caller must validate."""
+
+    answers: Mapping[str, bytes]
+    """The response of each peer that answered, by name."""
+    unanswered: Mapping[str, str]
+    """The reason why each remaining peer did not answer, by name."""
 
 
 class PeerFanout:

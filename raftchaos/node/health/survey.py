@@ -7,37 +7,33 @@ An insight may be minutes old, so its sentences are made again, with times that 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.analytics.health import SATURATED_SHARE
 from raftchaos.analytics.insights.wording import worded_for
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
-from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT, base_name
 from raftchaos.analytics.results.views import (
     LISTED_NEXT_LIMITS,
-    HealthScore,
-    Insight,
-    InsightStatus,
     InsightWarning,
     NextLimit,
     NodeWarnings,
     ObjectiveSummary,
-    SaturatedResource,
     UncheckedCause,
     UncheckedNode,
 )
-from raftchaos.analytics.spec.objective import ObjectiveKind
-from raftchaos.api.interface import PeerServices
+from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.registry import NodeStatus
-from raftchaos.node.health.reports import ReportedWarnings
-
-_MAX_WARNINGS_PER_NODE: Final = 40
-"""A node's worst warnings come first. The limit bounds its report, and what a broken peer adds to a response."""
+from raftchaos.node.context import PeerContext
+from raftchaos.node.health.own_warnings import (
+    MAX_WARNINGS_PER_NODE,
+    OwnWarnings,
+    warning_urgency,
+)
+from raftchaos.node.health.reports import HealthReports, ReportedWarnings
+from raftchaos.raft.quorum import Quorum
 
 
 @dataclass
@@ -57,10 +53,12 @@ class Survey:
         warnings = (
             InsightWarning.of(worded_for(insight, answer.now), answer.node, answer.now)
             for answer in self.answers
-            for insight in answer.warnings[:_MAX_WARNINGS_PER_NODE]
+            for insight in answer.warnings[:MAX_WARNINGS_PER_NODE]
         )
         return tuple(
-            sorted(warnings, key=lambda warning: (_urgency(warning.status, warning.seconds_to_limit), warning.node))
+            sorted(
+                warnings, key=lambda warning: (warning_urgency(warning.status, warning.seconds_to_limit), warning.node)
+            )
         )
 
     @property
@@ -122,97 +120,38 @@ def _objective_urgency(summary: ObjectiveSummary) -> tuple[bool, bool, float, st
     return not summary.warning_count, not summary.is_unknown, math.inf if seconds is None else seconds, summary.name
 
 
-def _urgency(status: InsightStatus, seconds_to_limit: float | None) -> tuple[int, float]:
-    return list(InsightStatus).index(status), seconds_to_limit or 0.0
+async def survey_cluster(peer: PeerContext, own_warnings: OwnWarnings, exchange: HealthReports) -> Survey:
+    """Return the warnings and health of all nodes, within `limits.HEALTH_REPORTS_TIMEOUT` seconds."""
+    own = own_warnings.current()
+    reports = await exchange.current()
+    return build_survey(own, reports, peer.state, peer.log.status().quorum)
 
 
-def own_warnings(services: PeerServices, now_ms: int, insights: Iterable[Insight] | None = None) -> NodeWarnings:
-    """Return this node's warnings and health, without starting its analyst or waiting for it.
-
-    Args:
-        insights: Those that the analyst has just returned. The default is those of its last periodic report.
-    """
-    health = services.health_score()
-    fault_free_health = services.health_score(exclude_faults=True)
-    if fault_free_health is not None and not fault_free_health.covers_service:
-        fault_free_health = None  # A busy moment of the host is no reason to wait. A lasting one causes a warning.
-    now = now_ms / 1000
-    current = list(services.analyst.report.insights if insights is None else insights)
-    # The analyst learns a moment later that an objective has been removed, or has moved to another node.
-    own_names = {name for name, stored in services.state.objectives.items() if stored.node == services.name}
-    analyses = [analysis for analysis in services.analyst.objectives.values() if analysis.name in own_names]
-    representatives = [insight for analysis in analyses for insight in analysis.representative_insights()]
-    warnings = [insight for insight in (*current, *representatives) if insight.is_alerting]
-    warnings.sort(key=lambda insight: _urgency(insight.status, insight.seconds_to_limit(now)))
-    series_insights = [insight for analysis in analyses for insight in analysis.insights]
-    return NodeWarnings(
-        node=services.name,
-        now_ms=now_ms,
-        warnings=tuple(warnings[:_MAX_WARNINGS_PER_NODE]),
-        next_limits=_first_to_run_out([*current, *series_insights]),
-        objectives=tuple(analysis.summary(services.name) for analysis in analyses),
-        collection=services.collector.states(),
-        has_forecasts=bool(current),
-        unknown_resources=services.analyst.report.unknown_resources if current else (),
-        saturated_resource=None if health is None else _saturated_resource(health, current),
-        has_traffic=health is not None and health.covers_service,
-        is_analyst_down=insights is None and services.analyst.is_down,
-        health_score=None if health is None else health.score,
-        fault_free_health_score=None if fault_free_health is None else fault_free_health.score,
-        fault_free_health_proxy=None if fault_free_health is None else fault_free_health.proxy,
-    )
-
-
-def _first_to_run_out(insights: Iterable[Insight]) -> tuple[Insight, ...]:
-    """Return the insights of the few resources with the earliest expected crossings. A CPU does not run out."""
-    expected = [
-        (insight.crossing.expected, insight)
-        for insight in insights
-        if insight.kind is ObjectiveKind.SATURATION
-        and insight.resource != "cpu"
-        and insight.crossing is not None
-        and insight.crossing.expected is not None
-    ]
-    expected.sort(key=lambda pair: pair[0])
-    return tuple(insight for _, insight in expected[:LISTED_NEXT_LIMITS])
-
-
-def _saturated_resource(health: HealthScore, insights: Iterable[Insight]) -> SaturatedResource | None:
-    """Return the host's most used resource if it is saturated, and no insight judges resources of its kind."""
-    metric = health.most_used_resource
-    if metric is None or any(base_name(insight.metric) == base_name(metric) for insight in insights):
-        return None
-    share = next((factor.value for factor in health.factors if factor.component == "saturation"), 0.0)
-    return SaturatedResource(metric, FULL_PERCENT * share) if share >= SATURATED_SHARE else None
-
-
-async def survey_nodes(services: PeerServices, own: NodeWarnings, *, with_others: bool = True) -> Survey:
-    """Return the warnings and health of the nodes, within `limits.HEALTH_REPORTS_TIMEOUT` seconds.
+def build_survey(
+    own: NodeWarnings, reports: Mapping[str, ReportedWarnings] | None, state: ClusterState, quorum: Quorum
+) -> Survey:
+    """Return the warnings and health of the nodes.
 
     Args:
         own: The present state of this node.
-        with_others: Whether to include the other nodes. Otherwise, those that are not known to be down are left out.
+        reports: The reports of the other nodes. With None, those that are not known to be down are left out.
     """
-    reports = await services.health_reports() if with_others else {}
     survey = Survey([own])
-    quorum = services.status().quorum
     left_out = set()
-    for name, node in services.state.nodes.items():
-        if name == services.name:
+    for name, node in state.nodes.items():
+        if name == own.node:
             continue
         if node.status is NodeStatus.FAILED:
             survey.unanswered.append(UncheckedNode(name, UncheckedCause.FAILED))
-        elif name in reports:
+        elif reports is not None and name in reports:
             survey.answers.append(_as_of_now(reports[name]))
             survey.report_ages[name] = round(reports[name].age_seconds, 1)
-        elif with_others or (name in quorum.voters and name not in quorum.reachable):
+        elif reports is not None or (name in quorum.voters and name not in quorum.reachable):
             survey.unanswered.append(UncheckedNode(name, UncheckedCause.UNREACHABLE))
         else:
             left_out.add(name)
     summaries = survey.objectives(
-        stored
-        for stored in services.state.objectives.values()
-        if stored.objective.has_limit and stored.node not in left_out
+        stored for stored in state.objectives.values() if stored.objective.has_limit and stored.node not in left_out
     )
     survey.unchecked_objectives = [summary for summary in summaries if summary.is_unchecked]
     return survey
