@@ -19,7 +19,21 @@ from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.network.address import describe_address_change
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.experiments.reasons.execution import (
+    DependencyNotUsed,
+    DependencyStayedDown,
+    DependencyUseNotShown,
+    ErrorsDoNotApply,
+    FaultAffectedNothing,
+    FaultFellShort,
+    NoOpenConnection,
+    OnlyOtherCallsMatched,
+    RestartFailed,
+)
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding
+from raftchaos.experiments.reasons.steady_state import (
+    TargetLost,
+)
 from raftchaos.experiments.statuses import ReasonCategory
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
@@ -98,20 +112,14 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
     """Return what the user should correct if the task was inconclusive."""
     category = view.reason_category if view.verdict == Verdict.INCONCLUSIVE else None
     if category is ReasonCategory.NO_EVIDENCE:
-        if any(reason.code == "targetLost" for reason in view.reasons[:1]):
+        if any(reason.is_of(TargetLost) for reason in view.reasons[:1]):
             if any(fault.common.service or fault.common.dependency for step in view.steps for fault in step.faults):
                 return ["check with `raftchaos discover` that the service and its dependency are running"]
             return ["a fault ends with its target: set `retarget: replacements` to move it to a new process or pod"]
-        plain_causes = (
-            "noOpenConnection",
-            "errorsDoNotApply",
-            "dependencyStayedDown",
-            "restartFailed",
-            "serviceFinding",
-        )
-        if any(reason.code in plain_causes for reason in view.reasons):
+        plain_causes = (NoOpenConnection, ErrorsDoNotApply, DependencyStayedDown, RestartFailed, ServiceFinding)
+        if any(reason.is_of(*plain_causes) for reason in view.reasons):
             return []  # The verdict names the cause, which has nothing to do with proxies.
-        if any(reason.code == "faultFellShort" for reason in view.reasons[:1]):
+        if any(reason.is_of(FaultFellShort) for reason in view.reasons[:1]):
             return []  # The fault had an effect, and the verdict says by how much it was too weak.
         coverages = (coverage for step in view.steps for run in step.runs for coverage in run.coverage)
         if any(coverage.could_not_be_affected for coverage in coverages):
@@ -146,10 +154,10 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
 def unreached_request_hints(view: TaskView) -> list[str]:
     """Return which request to probe instead, if the task was inconclusive because its requests evade a fault."""
     for reason in view.reasons[:1]:
-        if reason.code in ("dependencyNotUsed", "dependencyUseNotShown"):
+        if reason.is_of(DependencyNotUsed, DependencyUseNotShown):
             proxies = " or ".join(reason.facts["proxies"]["first"])
             return [f"probe a page that needs {proxies} (if this one does, your service bypasses the proxy)"]
-        if reason.code in ("faultAffectedNothing", "onlyOtherCallsMatched"):
+        if reason.is_of(FaultAffectedNothing, OnlyOtherCallsMatched):
             faults = (fault for step in view.steps if step.name == reason.facts["step"] for fault in step.faults)
             if any(fault.type == reason.facts["fault"] and _affects_only_writes(fault) for fault in faults):
                 return ["the fault affects only writes: use a request that writes, such as one with `method: POST`"]

@@ -13,9 +13,23 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.common.schema.reason import BaseReason, code_of
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.reasons.execution import (
+    DependencyStayedDown,
+    ErrorsDoNotApply,
+    NoOpenConnection,
+)
+from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect, RedirectErrorsIgnored
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceResult
+from raftchaos.experiments.reasons.steady_state import (
+    FaultsSurvived,
+    NotRecovered,
+    NotRecoveredUnderFault,
+    OtherTasksActive,
+    RecoveredLate,
+)
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
 from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
@@ -31,16 +45,6 @@ from raftchaos.verdicts.results.report import ProbeState, ReportedProbe, TaskRep
 from raftchaos.verdicts.results.tasks import ObservedService
 from raftchaos.verdicts.wording.explanations import explain_verdict
 
-_NOT_RECOVERED_CODE: Final = "notRecovered"
-_STUCK_CODE: Final = "notRecoveredUnderFault"
-_BROKEN_BY_SWITCH_CODE: Final = "notRecoveredFromRedirect"
-_SWITCH_ERRORS_CODE: Final = "redirectErrorsIgnored"
-_RECOVERED_LATE_CODE: Final = "recoveredLate"
-_SURVIVED_CODE: Final = "faultsSurvived"
-_NO_OPEN_CONNECTION_CODE: Final = "noOpenConnection"
-_STAYED_DOWN_CODE: Final = "dependencyStayedDown"
-_INAPPLICABLE_CODE: Final = "errorsDoNotApply"
-_OTHER_TASKS_CODE: Final = "otherTasksActive"
 _LOG_DELAY_SECONDS: Final = 1
 """The time by which a fault that ran in full may look shorter in the log."""
 _RecoveryDiagnosis = ProcessExited | NoReconnect | NoRecoveryUnderFault | SlowRecovery
@@ -91,11 +95,11 @@ def judge_cell(position: CellPosition, report: TaskReport) -> TableCell:
     else:
         finding = _why_unknown(report)
         outcome = CellOutcome.NOT_APPLICABLE if finding is CellFinding.NO_OPEN_CONNECTION else CellOutcome.UNKNOWN
-        if finding is CellFinding.INCONCLUSIVE and task.reasons and task.reasons[0].code == _INAPPLICABLE_CODE:
+        if finding is CellFinding.INCONCLUSIVE and task.reasons and task.reasons[0].is_of(ErrorsDoNotApply):
             outcome = CellOutcome.NOT_APPLICABLE
             finding = None
     # Beside a failure, the count of another probe's good checks would only confuse.
-    main_reasons = (*task.reasons[:1], *(reason for reason in task.reasons[1:] if reason.code != _SURVIVED_CODE))
+    main_reasons = (*task.reasons[:1], *(reason for reason in task.reasons[1:] if not reason.is_of(FaultsSurvived)))
     # The user of `init` has written no assertion, and the cell's label already says that the audit has failed.
     category = None if finding is CellFinding.LOST_WRITES else task.reason_category
     return TableCell(
@@ -111,9 +115,13 @@ def judge_cell(position: CellPosition, report: TaskReport) -> TableCell:
         advice=_advice(report, outcome),
         restarts=observed.restarts if observed else 0,
         has_unchecked_work=_has_unchecked_work(position, report, outcome),
-        inapplicable_step=next((reason.text for reason in task.reasons if reason.code == _INAPPLICABLE_CODE), None),
+        inapplicable_step=next((reason.text for reason in task.reasons if reason.is_of(ErrorsDoNotApply)), None),
         outage_seconds=_outage_seconds(position, report),
     )
+
+
+def _has_reason(report: TaskReport, reason_type: type[BaseReason]) -> bool:
+    return any(reason.stands_for(reason_type) for reason in report.task.reasons)
 
 
 def _observed(report: TaskReport) -> ObservedService | None:
@@ -155,7 +163,7 @@ def _advice(report: TaskReport, outcome: CellOutcome) -> str | None:
 def _was_disturbed_by_other_tasks(report: TaskReport) -> bool:
     """Return whether the main reason for the verdict is that the faults of other experiments may explain a breach."""
     confounders = (reason.facts.get("interference", {}) for reason in report.task.reasons[:1])
-    return any(confounder.get("code") == _OTHER_TASKS_CODE for confounder in confounders)
+    return any(confounder.get("code") == code_of(OtherTasksActive) for confounder in confounders)
 
 
 def _has_unchecked_work(position: CellPosition, report: TaskReport, outcome: CellOutcome) -> bool:
@@ -186,7 +194,7 @@ def _outage_seconds(position: CellPosition, report: TaskReport) -> float | None:
 
 
 def _why_unknown(report: TaskReport) -> CellFinding:
-    if any(reason.original_code == _STAYED_DOWN_CODE for reason in report.task.reasons):
+    if _has_reason(report, DependencyStayedDown):
         return CellFinding.DEPENDENCY_STAYED_DOWN
     if report.task.reason_category is ReasonCategory.UNHEALTHY_BASELINE:
         return CellFinding.SLOW_BEFORE if _was_only_slow(report) else CellFinding.UNHEALTHY_BEFORE
@@ -194,7 +202,7 @@ def _why_unknown(report: TaskReport) -> CellFinding:
     if observed and (observed.cause in _SIGNS_OF_STOPPED_WORK or observed.result is ServiceResult.NOT_RECOVERED):
         return CellFinding.MAY_HAVE_STOPPED
     has_ended_cleanly = report.task.status is TaskStatus.COMPLETED
-    if has_ended_cleanly and any(reason.original_code == _NO_OPEN_CONNECTION_CODE for reason in report.task.reasons):
+    if has_ended_cleanly and _has_reason(report, NoOpenConnection):
         return CellFinding.NO_OPEN_CONNECTION
     return CellFinding.INCONCLUSIVE
 
@@ -207,7 +215,7 @@ def _was_only_slow(report: TaskReport) -> bool:
 
 
 def _has_switch_errors(report: TaskReport) -> bool:
-    return any(reason.code == _SWITCH_ERRORS_CODE for reason in report.task.reasons)
+    return any(reason.is_of(RedirectErrorsIgnored) for reason in report.task.reasons)
 
 
 def _judge_passed(position: CellPosition, report: TaskReport) -> tuple[CellOutcome, CellFinding | None]:
@@ -272,22 +280,24 @@ def _judge_failed(position: CellPosition, report: TaskReport) -> tuple[CellOutco
     task = report.task
     observed = _observed(report)
     # The time to recovery concerns only the faults, and the end of a redirect follows them.
-    if switch := next((reason for reason in task.reasons if reason.original_code == _BROKEN_BY_SWITCH_CODE), None):
-        is_abridged = switch.code != _BROKEN_BY_SWITCH_CODE
+    if switch := next((reason for reason in task.reasons if reason.stands_for(NotRecoveredFromRedirect)), None):
+        is_abridged = not switch.is_of(NotRecoveredFromRedirect)
         if is_abridged or switch.facts.get("evidence"):
             return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
         return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
-    codes = {reason.original_code for reason in task.reasons}
     is_healthy_again = task.service is not None and task.service.time_to_recovery_ms is not None
-    if _STUCK_CODE in codes:
+    if _has_reason(report, NotRecoveredUnderFault):
         return (
             CellOutcome.NOT_RECOVERED,
             CellFinding.STUCK_UNDER_FAULT if is_healthy_again else CellFinding.STAYED_BROKEN,
         )
-    missed_deadline = _NOT_RECOVERED_CODE in codes or bool(observed and observed.result is ServiceResult.NOT_RECOVERED)
+    missed_deadline = _has_reason(report, NotRecovered) or bool(
+        observed and observed.result is ServiceResult.NOT_RECOVERED
+    )
     if missed_deadline and not is_healthy_again:
         return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
-    if missed_deadline or _RECOVERED_LATE_CODE in codes or (observed and observed.cause is ServiceCause.RECOVERED_LATE):
+    was_seen_late = observed is not None and observed.cause is ServiceCause.RECOVERED_LATE
+    if missed_deadline or was_seen_late or _has_reason(report, RecoveredLate):
         return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
     if False in _audit_results(report):
         outcome, _ = _judge_passed(position, report)

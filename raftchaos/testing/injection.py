@@ -27,6 +27,9 @@ from raftchaos.cluster.state.run_reasons import FIRST_ATTEMPT_LATE
 from raftchaos.common.errors import Halted, InjectionFailed, InvalidDocument, RaftchaosError, Refused
 from raftchaos.common.network.address import UNIX_PREFIX, parse_address
 from raftchaos.common.schema.errors import closest_match
+from raftchaos.experiments.reasons.execution import (
+    CancelRequested,
+)
 from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
 from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type
 from raftchaos.proxy.results.coverage import Coverage
@@ -263,10 +266,11 @@ class Fault:
             miss for effect in step.effects or () for miss in Coverage.from_effect(effect).could_not_be_affected
         )
         runs_of_block = [run for run in step.runs if run.reason != FIRST_ATTEMPT_LATE]
-        stayed_active = view.reason == _BLOCK_ENDED_REASON and len(runs_of_block) == 1
+        ended_with_block = _was_only_cancelled_by_block(view)
+        stayed_active = ended_with_block and len(runs_of_block) == 1
         # A one-shot fault, such as killing a process, acts once and is not expected to stay active.
         if not (stayed_active or step.faults[0].one_shot):
-            reason = _run_reason(view) if view.reason == _BLOCK_ENDED_REASON else view.reason
+            reason = _run_reason(view) if ended_with_block else view.reason
             raise InjectionFailed(
                 f"the fault {self._type} was not active until the end of its block: {reason}",
                 hint="the rest of the block ran without the fault",
@@ -300,6 +304,14 @@ async def _inject(client: Client, document: Mapping[str, Any], task: str) -> Non
         raise InjectionFailed(f"{task} was not active within {_TRANSITION_TIMEOUT_SECONDS:.0f} s: {reason}") from None
     if view.status in FINAL_TASK_STATUSES and not any(run.active_ms for run in view.steps[0].runs):
         raise InjectionFailed(f"{task} could not be injected: {view.reason or _run_reason(view)}")
+
+
+def _was_only_cancelled_by_block(view: TaskView) -> bool:
+    """Return whether the end of its block is the only reason for which a task has ended."""
+    if view.reason_category is not None or len(view.reasons) != 1:
+        return False
+    (reason,) = view.reasons
+    return reason.is_of(CancelRequested) and reason.facts["message"] == _BLOCK_ENDED_REASON
 
 
 def _run_reason(view: TaskView) -> str:

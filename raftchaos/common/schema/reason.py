@@ -33,7 +33,7 @@ class BaseReason(Record, frozen=True, array_like=True, tag=_code_for_class):
     @property
     def code(self) -> str:
         """The stable identifier of this kind of reason: its class name in camel case."""
-        return _code_for_class(type(self).__name__)
+        return code_of(type(self))
 
     def facts(self) -> dict[str, Any]:
         """Return the fields as JSON data. A nested reason becomes an object with its `code` and its own facts."""
@@ -42,6 +42,11 @@ class BaseReason(Record, frozen=True, array_like=True, tag=_code_for_class):
     def probe_names(self) -> tuple[str, ...]:
         """Return the names of all probes mentioned in this reason and in its nested reasons."""
         return tuple(dict.fromkeys(_probe_names(self)))
+
+
+def code_of(reason_type: type[BaseReason]) -> str:
+    """Return the `code` that all reasons of a type have."""
+    return _code_for_class(reason_type.__name__)
 
 
 class Abridged(BaseReason, frozen=True):

@@ -11,6 +11,12 @@ from raftchaos.cluster.state.run_reasons import FIRST_ATTEMPT_LATE
 from raftchaos.cluster.state.unconfirmed import left_behind
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.reasons.execution import (
+    DependencyNotUsed,
+    DependencyUseNotShown,
+    FaultAffectedNothing,
+    OnlyOtherCallsMatched,
+)
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
@@ -34,12 +40,7 @@ _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.MAX_UNEXPECTED_ANOMALIES: "Check what else the fault affected.",
 }
 """The advice for a failed assertion, keyed by the assertion's kind."""
-_UNREACHED_CODES: Final = (
-    "faultAffectedNothing",
-    "dependencyNotUsed",
-    "dependencyUseNotShown",
-    "onlyOtherCallsMatched",
-)
+_UNREACHED_REASONS: Final = (FaultAffectedNothing, DependencyNotUsed, DependencyUseNotShown, OnlyOtherCallsMatched)
 """The reasons that more requests, or other ones, can remove."""
 _LATE_REASONS: Final = (FIRST_ATTEMPT_LATE, NOT_ACTIVE_IN_TIME)
 """The reasons of a failed run whose peer lacks nothing for the fault, but was too slow."""
@@ -120,7 +121,7 @@ def _advice_without_verdict(report: TaskReport) -> Advice:
 def _advice_on_requests(report: TaskReport) -> list[Advice]:
     """Return the advice for faults that reached no request. There is none if other evidence is missing."""
     experiment = report.experiment
-    if experiment is None or not any(reason.original_code in _UNREACHED_CODES for reason in report.task.reasons):
+    if experiment is None or not any(reason.stands_for(*_UNREACHED_REASONS) for reason in report.task.reasons):
         return []
     if experiment.load or any(probe.http_request_count for probe in experiment.steady_state):
         return [Advice("Check that the requests of the probes and loads use what the faults affect.")]

@@ -7,17 +7,22 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from raftchaos.experiments.reasons.execution import (
+    BreakingPoint,
+)
+from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect
+from raftchaos.experiments.reasons.steady_state import (
+    AfterOneShotFault,
+    NotRecovered,
+    NotRecoveredUnderFault,
+    RecoveredLate,
+)
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.verdicts.results.report import ProbeState, TaskReport
 from raftchaos.verdicts.results.tasks import ReasonView
 
-_NOT_RECOVERED_CODE: Final = "notRecovered"
-_BROKEN_BY_SWITCH_CODE: Final = "notRecoveredFromRedirect"
-_RECOVERY_CODES: Final = (_NOT_RECOVERED_CODE, "recoveredLate", _BROKEN_BY_SWITCH_CODE)
-_NOT_RECOVERED_UNDER_FAULT_CODE: Final = "notRecoveredUnderFault"
-_ONE_SHOT_CODE: Final = "afterOneShotFault"
-_BISECTION_CODE: Final = "breakingPoint"
+_RECOVERY_REASONS: Final = (NotRecovered, RecoveredLate, NotRecoveredFromRedirect)
 
 
 class BrokenUnderFaults(NamedTuple):
@@ -56,13 +61,14 @@ def broken_requirements(report: TaskReport) -> list[BrokenRequirement]:
     broken: list[BrokenRequirement] = []
     if recovery := _broken_recovery(report):
         broken.append(recovery)
-    codes = [reason.original_code for reason in task.reasons]
-    if codes[:1] == [_NOT_RECOVERED_UNDER_FAULT_CODE]:
-        reason = task.reasons[0]
-        broken.insert(0, BrokenUnderFaults(reason.probes, recovery_limit_seconds=reason.facts.get("limitSeconds", 0)))
-    elif task.breach or _ONE_SHOT_CODE in codes or codes[:1] == [_BISECTION_CODE]:
-        probes = next((reason.probes for reason in task.reasons if reason.original_code not in _RECOVERY_CODES), ())
-        broken.append(BrokenUnderFaults(probes, is_one_shot=_ONE_SHOT_CODE in codes and not task.breach))
+    main_reason = task.reasons[0] if task.reasons else None
+    is_after_one_shot = any(reason.stands_for(AfterOneShotFault) for reason in task.reasons)
+    if main_reason and main_reason.stands_for(NotRecoveredUnderFault):
+        limit_seconds = main_reason.facts.get("limitSeconds", 0)
+        broken.insert(0, BrokenUnderFaults(main_reason.probes, recovery_limit_seconds=limit_seconds))
+    elif task.breach or is_after_one_shot or (main_reason and main_reason.stands_for(BreakingPoint)):
+        probes = next((reason.probes for reason in task.reasons if not reason.stands_for(*_RECOVERY_REASONS)), ())
+        broken.append(BrokenUnderFaults(probes, is_one_shot=is_after_one_shot and not task.breach))
     for assertion in task.service.assertions if task.service else ():
         if assertion.passed is not False or assertion.reason is None:
             continue
@@ -80,7 +86,7 @@ def broken_requirements(report: TaskReport) -> list[BrokenRequirement]:
 
 def _broken_recovery(report: TaskReport) -> BrokenRecovery | None:
     task = report.task
-    reason = next((reason for reason in task.reasons if reason.original_code in _RECOVERY_CODES), None)
+    reason = next((reason for reason in task.reasons if reason.stands_for(*_RECOVERY_REASONS)), None)
     if reason is None or report.experiment is None:
         return None
     limit_seconds = report.experiment.recovery_timeout_seconds
@@ -94,12 +100,10 @@ def _broken_recovery(report: TaskReport) -> BrokenRecovery | None:
 
 
 def _has_recovered(report: TaskReport, reason: ReasonView) -> bool:
-    if reason.original_code == _BROKEN_BY_SWITCH_CODE:
-        return reason.code == _BROKEN_BY_SWITCH_CODE and not reason.facts.get("evidence")
+    if reason.stands_for(NotRecoveredFromRedirect):
+        return reason.is_of(NotRecoveredFromRedirect) and not reason.facts.get("evidence")
     service = report.task.service
-    return reason.original_code != _NOT_RECOVERED_CODE or (
-        service is not None and service.time_to_recovery_ms is not None
-    )
+    return not reason.stands_for(NotRecovered) or (service is not None and service.time_to_recovery_ms is not None)
 
 
 def _probes_failing_after(report: TaskReport, deadline_ms: int) -> tuple[str, ...]:

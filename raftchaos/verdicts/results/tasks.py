@@ -12,6 +12,7 @@ from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
 from raftchaos.common import limits
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Reason
+from raftchaos.common.schema.reason import BaseReason, code_of
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceResult
 from raftchaos.experiments.statuses import CoordinationMode, InterruptReason, ReasonCategory, RedirectPhase, TaskStatus
@@ -245,10 +246,13 @@ class ReasonView(ApiObject, frozen=True):
     probes: tuple[str, ...] = ()
     """The names of the probes that the reason concerns."""
 
-    @property
-    def original_code(self) -> str:
-        """The code, or for a reason that was too large to store, the code of that reason."""
-        return str(self.facts.get("originalCode", self.code))
+    def is_of(self, *reason_types: type[BaseReason]) -> bool:
+        """Return whether this is a reason of one of these types, and has its facts."""
+        return self.code in map(code_of, reason_types)
+
+    def stands_for(self, *reason_types: type[BaseReason]) -> bool:
+        """Return whether this is a reason of one of these types, or replaces one that was too large to store."""
+        return self.facts.get("originalCode", self.code) in map(code_of, reason_types)
 
 
 class AssertionOutcome(ApiObject, frozen=True):
