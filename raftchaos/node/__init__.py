@@ -5,6 +5,7 @@
 - `observation` connects probes, loads and the analyst, and collects reports.
 - `objectives` fetches the readings of objectives from Prometheus.
 - `services` discovers the node's services, and finds those of other nodes.
+- `submissions` checks and submits the experiments that this node receives, and `backups` copies its state.
 - `health` checks the node itself.
 - `joining` gets the node into its cluster, and `security` manages its certificates and tokens.
 - `kubernetes` looks up pods, authorizes requests, and cleans up after lost nodes.

@@ -5,34 +5,19 @@ The cluster state records each peer as a node.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
 
-from raftchaos._version import VERSION
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.results.collection import CollectionState
 from raftchaos.api.events import EventFeed
-from raftchaos.api.metric_preview import preview_metric_probes
 from raftchaos.client.messages.cluster import StateDifference
-from raftchaos.cluster.admission.admission import admit
 from raftchaos.cluster.leases.interface import Lease
-from raftchaos.cluster.secrets import state_without_secrets
 from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
-from raftchaos.cluster.state.dedup import submission_request_id
-from raftchaos.cluster.state.results import raise_for_result
-from raftchaos.cluster.state_machine.apply.tasks import existing_task_result
-from raftchaos.cluster.state_machine.backup import Backup
-from raftchaos.cluster.state_machine.backup import encode as encode_backup
-from raftchaos.cluster.state_machine.commands import Resume, SubmitTask
 from raftchaos.common import limits
-from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.http_server.fair_queue import SingleFlight
 from raftchaos.common.system.clock import Clock
-from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.leader.members.admission import Admission
 from raftchaos.leader.members.membership import MembershipManager
 from raftchaos.measurements.traffic_totals import TrafficTotals
@@ -45,6 +30,7 @@ from raftchaos.node.agent.capability_check import CapabilityChecker
 from raftchaos.node.agent.halts import LocalHalts
 from raftchaos.node.agent.revert_check import RevertChecker
 from raftchaos.node.agent.state_comparison import StateComparison
+from raftchaos.node.backups import encode_state
 from raftchaos.node.context import PeerContext
 from raftchaos.node.fanout import PeerFanout
 from raftchaos.node.health.drift_check import DriftChecker
@@ -55,7 +41,6 @@ from raftchaos.node.health.reports import HealthReports
 from raftchaos.node.health.score import NodeHealth
 from raftchaos.node.joining.peer_replica import PeerReplica
 from raftchaos.node.kubernetes.account_review import AccountReviewer
-from raftchaos.node.kubernetes.pod_lookup import resolve_pods
 from raftchaos.node.objectives.collector import Collector
 from raftchaos.node.observation.analytics_feed import AnalyticsFeed
 from raftchaos.node.observation.probe_manager import ProbeMultiplexer
@@ -68,14 +53,9 @@ from raftchaos.node.security.access import AccessManager
 from raftchaos.node.security.identity import PeerIdentity
 from raftchaos.node.services.discovery import Discovery
 from raftchaos.node.services.service_lookup import ServiceLookup
+from raftchaos.node.submissions import Submissions
 from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.probes.runtime.query_process import QueryProcess
-from raftchaos.raft.replicated_log import ProposalResult
-from raftchaos.verdicts.results.tasks import PlannedMetricProbe
-
-_REGISTRATION_TIMEOUT_SECONDS: Final = 2.0
-"""Registering a proxy takes one write. If that takes longer, the submission fails with its own, clearer error."""
-_REGISTRATION_POLL_SECONDS: Final = 0.005
 
 
 @dataclass
@@ -130,6 +110,17 @@ class PeerBackend:
         self.access = AccessManager(self.peer, self.identity)
         self.admission = Admission(self.access, self.replica, self.membership)
         self.metrics = MetricsExporter(self, self.clock, self.counts)
+        submissions = Submissions(
+            self.peer,
+            service_lookup=self.service_lookup,
+            capability_checker=self.capability_checker,
+            proxies=self.proxy_manager,
+            probes=self.probes,
+        )
+        self.resolve_pods = submissions.resolve_pods
+        self.check_targets = submissions.check_targets
+        self.preview_metrics = submissions.preview_metrics
+        self.submit = submissions.submit
         self.status = self.replica.status
         self.replication_lag = self.replica.replication_lag
         self.replica_metrics = self.replica.replica_metrics
@@ -145,6 +136,7 @@ class PeerBackend:
         self.events = self.feed.stream
         self.execute = self.peer.write
         self.halt = self.halts.halt
+        self.resume = self.halts.resume
         self.confirm_reverts = self.revert_checker.confirm
         self.remove_node = self.membership.remove
         self.promote_node = self.membership.promote
@@ -220,93 +212,9 @@ class PeerBackend:
 
     def backup(self) -> bytes:
         """Return an encoded backup of the applied state, without the secret values of experiments."""
-        machine = self.peer.machine
-        wall_ms = int(self.peer.clock.wall() * 1000)
-        backup = Backup(
-            cluster=self.cluster,
-            peer=self.name,
-            release=VERSION,
-            index=machine.applied_index,
-            wall_ms=wall_ms,
-            state=machine.snapshot(state_without_secrets(machine.state)),
-        )
-        return encode_backup(backup)
+        return encode_state(self.peer, self.cluster)
 
     # ---- Writes
-
-    async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
-        """Return the experiment with the pods that its selectors match now, or the nodes that run its services."""
-        return await resolve_pods(await self.service_lookup.resolve_nodes(orchestration), self.state.nodes)
-
-    async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
-        """Dry-run a task on its target nodes, and return the actions that each step would take.
-
-        The result is empty if the task is already accepted, or if its submission will be refused anyway.
-
-        Raises:
-            Refused: If the nodes cannot run the task.
-        """
-        if self._is_accepted(task):
-            return ()  # The dry run would conflict with the task's own running steps.
-        await self._wait_until_proxies_are_registered()
-        pod_nodes = [node for step in orchestration.steps for node in step.nodes]
-        await self.capability_checker.wait_until_healthy(pod_nodes or orchestration.targets.names)
-        admission = admit(self.state, task, orchestration, int(self.peer.clock.wall() * 1000))
-        # If the only problem is that nodes lack capabilities, do the dry run anyway, because it gives a detailed
-        # reason.
-        if admission.task is None or (admission.refusals and not admission.only_lacks_capabilities):
-            return ()  # The submission itself will be refused.
-        try:
-            return await self.capability_checker.check(orchestration, admission.task.targets)
-        # This request may be a retry of a submission that the cluster has already accepted. Catch up with the log, and
-        # ignore the refusal if that is the case.
-        except Refused:
-            await self.read_barrier()
-            if not self._is_accepted(task):
-                raise
-            return ()
-
-    async def preview_metrics(self, orchestration: ResolvedOrchestration) -> tuple[PlannedMetricProbe, ...]:
-        """Run the `prometheus` probes of an experiment once, unless this node is reserved for another environment."""
-        node = self.state.nodes.get(self.name)
-        if node is None or node.environment not in ("", orchestration.environment):
-            return ()
-        return await preview_metric_probes(orchestration, self.name, self.probes.check_once)
-
-    async def _wait_until_proxies_are_registered(self) -> None:
-        """Wait briefly until the node registry lists this node's proxies, so that a task can name a new one at once."""
-        deadline = self.peer.clock.boot() + _REGISTRATION_TIMEOUT_SECONDS
-        while (node := self.state.nodes.get(self.name)) and self.peer.clock.boot() < deadline:
-            if set(node.proxies).issuperset(self.proxy_manager.names()):
-                return
-            await asyncio.sleep(_REGISTRATION_POLL_SECONDS)
-
-    def _is_accepted(self, task: str) -> bool:
-        return task in self.state.tasks or task in self.state.finished_tasks
-
-    async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:
-        """Submit a task. Repeating the same submission has no further effect."""
-        outcome = await self.peer.write(SubmitTask(task, orchestration), submission_request_id(task))
-        # A concurrent submission with the same task ID shares this request ID, so `outcome` may belong to that other
-        # submission. Check that the stored task matches this experiment.
-        existing_result = existing_task_result(self.state, task, orchestration)
-        raise_for_result(existing_result or outcome.result)
-        return outcome
-
-    async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
-        """Lift the given halts, or all halts if `halts` is None, and return the IDs of the lifted ones.
-
-        Raises:
-            NotFound: If a halt is unknown.
-        """
-        active_ids = {*self.state.halts, *(halt.id for halt in self.halts.uncommitted)}
-        ids_to_lift = sorted(active_ids) if halts is None else sorted(set(halts))
-        unknown_ids = [halt for halt in ids_to_lift if halt not in active_ids]
-        if unknown_ids:
-            raise NotFound(f"there is no halt {unknown_ids[0]!r}; in force: {', '.join(sorted(active_ids)) or 'none'}")
-        outcome = await self.peer.write(Resume(ids_to_lift))
-        lifted_ids: Sequence[str] = outcome.result["lifted"]
-        return lifted_ids
 
     async def reload(self) -> int:
         """Begin to restart this peer in place, and return the incarnation that ends."""

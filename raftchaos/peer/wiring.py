@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-import sys
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -19,10 +18,9 @@ from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.events import EventFeed
 from raftchaos.api.server import ApiServer
 from raftchaos.cluster.autopilot.members import Departure
-from raftchaos.cluster.state.autopilot import RejoinOutcome
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.common.errors import Halted, HostEnvironmentError, Refused
+from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.identity.unix_socket import describe_peer, server_socket_path
 from raftchaos.common.identity.usage_lock import TaskOwners
 from raftchaos.common.network.address import parse_address
@@ -57,14 +55,14 @@ from raftchaos.node.fanout import PeerFanout
 from raftchaos.node.health.drift_check import DriftChecker
 from raftchaos.node.health.own_warnings import OwnWarnings
 from raftchaos.node.health.processes import PeerProcesses
-from raftchaos.node.health.readiness import ReadinessMonitor
+from raftchaos.node.health.readiness import ReadinessMonitor, raise_if_disk_full
 from raftchaos.node.health.reports import HealthReports
 from raftchaos.node.health.survey import survey_cluster
 from raftchaos.node.joining.address_book import keep_address_book
 from raftchaos.node.joining.handover import Handover
-from raftchaos.node.joining.join import advertised_address, request_join, wait_for_membership
+from raftchaos.node.joining.join import advertised_address, wait_for_membership
 from raftchaos.node.joining.peer_replica import PeerReplica
-from raftchaos.node.joining.rejoin import Rejoiner, request_rejoin
+from raftchaos.node.joining.rejoin import Rejoiner, ask_to_rejoin
 from raftchaos.node.kubernetes.duties import KubernetesDuties
 from raftchaos.node.log_clock import LogClock
 from raftchaos.node.observation.probe_manager import Monitoring
@@ -77,10 +75,9 @@ from raftchaos.node.services.service_catalog import InventoryPublisher, ServiceC
 from raftchaos.node.services.service_lookup import ServiceLookup
 from raftchaos.peer.backend import PeerBackend
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
-from raftchaos.peer.lifecycle.join_hint import startup_message
+from raftchaos.peer.lifecycle.join_hint import show_join_hint
 from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
-from raftchaos.raft.no_quorum import full_disk_remedy
 
 _CLOSE_TIMEOUT_SECONDS: Final = 5.0  # Per component.
 
@@ -192,7 +189,9 @@ class Peer:
         self.autopilot = Autopilot(peer_context, self.membership, self.member_polls, acting=lambda: self.leader.acting)
         self.rejoiner = Rejoiner(
             replica,
-            ask=lambda: self._ask_to_rejoin(tls_identity),
+            ask=lambda: ask_to_rejoin(
+                settings, self._identity, machine.state.nodes, tls_identity, self._certificate_manager
+            ),
             on_removed=self.shutdown_monitor.confirm_removal,
         )
         self.state_comparison = StateComparison(peer_context)
@@ -325,20 +324,6 @@ class Peer:
             initial_voters=settings.voters,
         )
 
-    async def _ask_to_rejoin(self, tls_identity: PeerIdentity | None) -> RejoinOutcome:
-        """Ask to rejoin, and delete the CA's key if this peer was removed for good.
-
-        A voter that was replaced while it was away then never receives the log that says so.
-        """
-        nodes = self.machine.state.nodes
-        outcome = await request_rejoin(self._settings, self._identity.directory_id, nodes, tls_identity)
-        if outcome is RejoinOutcome.CERTIFICATE_EXPIRED and self._settings.kubernetes_auth:
-            await request_join(self._settings, self._identity, tls_identity)  # Its service account vouches for it.
-            return RejoinOutcome.ACCEPTED
-        if outcome.is_removed_for_good and self._certificate_manager is not None:
-            self._certificate_manager.delete_keys()
-        return outcome
-
     def _has_ca_key(self) -> bool:
         return self._certificate_manager is None or self._certificate_manager.has_ca_key()
 
@@ -352,11 +337,8 @@ class Peer:
             LOGGER.error("a bug in raftchaos: %s", self.machine.internal_errors.popleft())
 
     def _raise_if_faults_forbidden(self) -> None:
-        if self.halts.halted or self.machine.state.halted:
-            raise Halted("the cluster is halted: no fault is injected until the halt is lifted")
-        if self.replica.disk_full:
-            name = self._settings.name
-            raise Refused(f"the disk of {name} is full, so it accepts no faults", hint=full_disk_remedy(name))
+        self.halts.raise_if_halted()
+        raise_if_disk_full(self._settings.name, self.replica)
 
     # ---- Life cycle
 
@@ -426,7 +408,7 @@ class Peer:
                 group.create_task(coroutine)
             if self._certificate_manager is not None:
                 group.create_task(self._certificate_manager.run())
-                group.create_task(self._show_join_hint())
+                group.create_task(show_join_hint(self._api_backend, self._settings))
 
     async def _join_and_register(self) -> None:
         await wait_for_membership(self._settings, self._directory, self.replica, self._tls_identity)
@@ -436,21 +418,6 @@ class Peer:
                 await node_role.load()
                 group.create_task(node_role.watch())
             group.create_task(self.registration.run())
-
-    async def _show_join_hint(self) -> None:
-        """Show how other peers can join, if this peer is the only voter.
-
-        A join token is a secret, so it is printed only to a terminal. Without a terminal, the command that creates a
-        token is logged instead.
-        """
-        if list(self.replica.status().quorum.voters) != [self._settings.name] or self._settings.kubernetes_auth:
-            return
-        if sys.stdout is None or not sys.stdout.isatty():
-            LOGGER.info("to let others join, run `raftchaos token create --join` on this machine")
-            return
-        text = await startup_message(self._api_backend, self._settings)
-        sys.stdout.write(text)
-        sys.stdout.flush()
 
     async def stop(self, departure: Departure | None) -> None:
         """Revert all faults, hand over the vote and the leadership, and stop the reaper. `run` must still be running.

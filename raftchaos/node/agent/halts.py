@@ -14,15 +14,15 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.client.messages.cluster import HaltResponse
 from raftchaos.cluster.state.cluster_state import HaltRecord
-from raftchaos.cluster.state_machine.commands import Halt, encode
+from raftchaos.cluster.state_machine.commands import Halt, Resume, encode
 from raftchaos.common import limits
-from raftchaos.common.errors import Busy, NoQuorum, OutcomeUnknown, RaftchaosError, UsageError
+from raftchaos.common.errors import Busy, Halted, NoQuorum, NotFound, OutcomeUnknown, RaftchaosError, UsageError
 from raftchaos.common.identity.callers import CALLER, Caller, parse_forwarded_caller
 from raftchaos.common.records import formats
 from raftchaos.common.records.files import read_record, write_record
@@ -130,6 +130,26 @@ class LocalHalts:
             disk_full=(self._peer.name,) if self._peer.log.status().disk_full else (),
             unstored_at=(self._peer.name,) if self._last_write_failed else (),
         )
+
+    async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
+        """Lift the given halts, or all halts if `halts` is None, and return the IDs of the lifted ones.
+
+        Raises:
+            NotFound: If a halt is unknown.
+        """
+        active_ids = {*self._peer.state.halts, *(halt.id for halt in self.uncommitted)}
+        ids_to_lift = sorted(active_ids) if halts is None else sorted(set(halts))
+        unknown_ids = [halt for halt in ids_to_lift if halt not in active_ids]
+        if unknown_ids:
+            raise NotFound(f"there is no halt {unknown_ids[0]!r}; in force: {', '.join(sorted(active_ids)) or 'none'}")
+        outcome = await self._peer.write(Resume(ids_to_lift))
+        lifted_ids: Sequence[str] = outcome.result["lifted"]
+        return lifted_ids
+
+    def raise_if_halted(self) -> None:
+        """Raise `Halted` if a halt is in force here or in the replicated state."""
+        if self.halted or self._peer.state.halted:
+            raise Halted("the cluster is halted: no fault is injected until the halt is lifted")
 
     async def run(self) -> None:
         """Store new halts, and broadcast and propose the uncommitted ones, until cancelled."""

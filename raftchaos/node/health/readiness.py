@@ -22,7 +22,7 @@ from typing import Final
 from raftchaos.cluster.autopilot.wording import describe_rejoin_obstacle
 from raftchaos.cluster.state.registry import PROXY_PROCESS_LOST
 from raftchaos.common import limits
-from raftchaos.common.errors import DiskFull, HostEnvironmentError
+from raftchaos.common.errors import DiskFull, HostEnvironmentError, Refused
 from raftchaos.common.system import portability
 from raftchaos.common.system.files import DISK_FULL_ERRNOS
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor
@@ -334,3 +334,9 @@ class ReadinessMonitor:
             lag = max(0.0, now - expected_at)
             self._peer.meter.loop_late(lag)
             self._loop_lag.add(lag)
+
+
+def raise_if_disk_full(name: str, replica: PeerReplica) -> None:
+    """Raise `Refused` if the node `name` accepts no faults, because its disk is full."""
+    if replica.disk_full:
+        raise Refused(f"the disk of {name} is full, so it accepts no faults", hint=full_disk_remedy(name))

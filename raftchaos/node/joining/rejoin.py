@@ -30,9 +30,11 @@ from raftchaos.common.identity.joining import HANDSHAKE_TIMEOUT_SECONDS
 from raftchaos.common.network.blocking_http import HttpEndpoint
 from raftchaos.common.system.clock import Backoff
 from raftchaos.node.config import PeerSettings
-from raftchaos.node.joining.join import advertised_address
+from raftchaos.node.data_directory import StoredIdentity
+from raftchaos.node.joining.join import advertised_address, request_join
 from raftchaos.node.joining.join_addresses import ask_in_turn
 from raftchaos.node.joining.peer_replica import PeerReplica
+from raftchaos.node.security.cert_rotation import CertificateManager
 from raftchaos.node.security.identity import PeerIdentity
 
 _LEADERLESS_SECONDS: Final = 5.0
@@ -104,6 +106,26 @@ class Rejoiner:
             LOGGER.error("%s", describe_rejoin_obstacle(outcome))
         self.obstacle = obstacle
         return outcome
+
+
+async def ask_to_rejoin(
+    settings: PeerSettings,
+    identity: StoredIdentity,
+    nodes: Mapping[str, Node],
+    tls_identity: PeerIdentity | None,
+    certificates: CertificateManager | None,
+) -> RejoinOutcome:
+    """Ask to rejoin, and delete the CA's key if this peer was removed for good.
+
+    A voter that was replaced while it was away never receives the log that says so.
+    """
+    outcome = await request_rejoin(settings, identity.directory_id, nodes, tls_identity)
+    if outcome is RejoinOutcome.CERTIFICATE_EXPIRED and settings.kubernetes_auth:
+        await request_join(settings, identity, tls_identity)  # Its service account vouches for it.
+        return RejoinOutcome.ACCEPTED
+    if outcome.is_removed_for_good and certificates is not None:
+        certificates.delete_keys()
+    return outcome
 
 
 async def request_rejoin(

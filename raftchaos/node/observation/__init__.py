@@ -5,5 +5,6 @@
 - `analytics_feed` sends traffic, events and active faults to the analyst.
 - `public_traffic` conceals secrets in the names that proxies take from their traffic.
 - `moved_search` reads from Prometheus which metrics moved during a task.
+- `metric_preview` tries the `prometheus` probes of a dry run.
 - `report_store` keeps the data for reports, and `report_collector` merges that of all nodes into a task's report.
 """

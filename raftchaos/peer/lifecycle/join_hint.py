@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+import sys
 from typing import Final
 
 from raftchaos.api.interface import PeerServices
@@ -13,6 +15,24 @@ from raftchaos.node.config import PeerSettings, join_command
 from raftchaos.node.joining.join import advertised_address
 
 _RETRY_INTERVAL_SECONDS: Final = 0.2
+
+LOGGER = logging.getLogger(__name__)
+
+
+async def show_join_hint(services: PeerServices, settings: PeerSettings) -> None:
+    """Show how other peers can join, if this peer is the only voter.
+
+    A join token is a secret, so it is printed only to a terminal. Without a terminal, the command that creates a
+    token is logged instead.
+    """
+    if list(services.status().quorum.voters) != [settings.name] or settings.kubernetes_auth:
+        return
+    if sys.stdout is None or not sys.stdout.isatty():
+        LOGGER.info("to let others join, run `raftchaos token create --join` on this machine")
+        return
+    text = await startup_message(services, settings)
+    sys.stdout.write(text)
+    sys.stdout.flush()
 
 
 async def startup_message(services: PeerServices, settings: PeerSettings) -> str:
