@@ -13,6 +13,7 @@ from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.records.record import unpack
+from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from raftchaos.verdicts.task_records.task_history import TaskRecord, TaskWithRuns, build_record
 from tests.support.api.plain_http import insecure_client
 from tests.support.fakes.fake_peer import TERM, ServedPeers, TaskDriver
@@ -45,6 +46,7 @@ async def test_a_report_has_the_whole_task_and_names_the_missing_nodes(
     assert [run.node for run in report.task.steps[0].runs] == ["node-1"]
     assert report.experiment is not None
     assert report.experiment.name == "slow-payments"
+    assert report.cell is None
     assert report.anomalies is None, "no node reported anomalies"
     assert [node.name for node in report.nodes] == ["node-1"]
     assert [(node.name, node.reason) for node in report.missing_nodes] == [
@@ -53,6 +55,20 @@ async def test_a_report_has_the_whole_task_and_names_the_missing_nodes(
     assert served.peers[0].asked[-1][1]["includeTask"] == "false", (
         "this peer has the experiment, so it does not request it"
     )
+
+
+@pytest.mark.parametrize("has_record", [True, False])
+async def test_a_report_carries_its_cell(served: ServedPeers, document: dict[str, object], has_record: bool) -> None:
+    position = CellPosition("shop", "payments", FaultKind.SLOW)
+    metadata = {"name": "slow-payments", "annotations": position.to_annotations()}
+    await _run_to_end(served, {**document, "metadata": metadata})
+    if not has_record:
+        served.peers[0].kept.clear()
+    async with insecure_client(served.addresses[:1]) as client:
+        report = await client.report("t")
+    assert (report.experiment is not None) == has_record
+    assert report.cell is not None
+    assert (report.cell.position, report.cell.task) == (position, "t")
 
 
 async def test_a_client_waits_for_a_report_as_long_as_the_analyst_may_take(
