@@ -14,6 +14,7 @@ from raftchaos.common.system.files import read_regular_file
 from raftchaos.experiments.files.folder import API_GROUP_MARKER
 from raftchaos.experiments.spec.variables import VariableOverrides
 from raftchaos.experiments.validation.loader import ApplicationFiles, Document, load_files
+from raftchaos.probes.catalog import probe_traits
 
 
 class WeakProbe(NamedTuple):
@@ -61,15 +62,12 @@ def load_user_files(
 
 
 def find_weak_probes(documents: Iterable[Document]) -> Iterator[WeakProbe]:
-    """Yield the `command` probes that would miss a broken service."""
+    """Yield the probes that would miss a broken service."""
     for document in documents:
         for probe in document.data.get("spec", {}).get("steadyState") or ():
-            if probe.get("type") == "command":
-                from raftchaos.probes.catalog.command import weak_check_warning
-
-                reads_output = "output" in (probe.get("expect") or {})
-                if warning := weak_check_warning(probe["parameters"]["command"], reads_output=reads_output):
-                    yield WeakProbe(document, probe["name"], warning)
+            traits = probe_traits(probe.get("type", ""))
+            if warning := traits.warning(probe.get("parameters") or {}, probe.get("expect") or {}):
+                yield WeakProbe(document, probe["name"], warning)
 
 
 def _read_application(file: str) -> bytes:

@@ -341,6 +341,8 @@ class ProbeType(NamedTuple):
     """Whether the probe protects the node, and says nothing about the service."""
     only_reads: Callable[[Mapping[str, Any]], bool] = lambda parameters: False
     """A function that tells from the parameters whether a check changes nothing, so that extra checks are harmless."""
+    warning: Callable[[Mapping[str, Any], Mapping[str, Any]], str | None] = lambda parameters, expect: None
+    """A function that says why a probe would miss a broken service, if so. It takes `parameters` and `expect`."""
 
     @property
     def contacts_workloads(self) -> bool:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Annotated
+from collections.abc import Mapping
+from typing import Annotated, Any
 
 from msgspec import Meta
 
@@ -38,13 +38,10 @@ class CommandExpected(PolledExpected):
     )
 
 
-def weak_check_warning(command: Sequence[str], *, reads_output: bool) -> str | None:
-    """Return a warning if the command is known to succeed even when its service is unusable, or else None.
-
-    Args:
-        command: The executable's name, followed by its arguments.
-        reads_output: Whether the probe checks the command's output as well as its exit code.
-    """
+def _weak_check_warning(parameters: Mapping[str, Any], expect: Mapping[str, Any]) -> str | None:
+    """Return a warning if the command is known to succeed even when its service is unusable, or else None."""
+    command = parameters["command"]
+    reads_output = "output" in expect
     if command[0] == "pg_isready":
         return "pg_isready succeeds even when logins fail: run a query with psql"
     if command[0] in ("redis-cli", "valkey-cli") and command[-1].lower() == "ping" and not reads_output:
@@ -60,4 +57,5 @@ PROBE = ProbeType(
     summary="a command succeeds; the peer's operator must have allowed it",
     example={"parameters": {"command": ["check-orders", "--fast"]}},
     found_description="the command's output, if it is a number",
+    warning=_weak_check_warning,
 )

@@ -151,7 +151,7 @@ def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() 
     """The kernel then uses the first address as the source."""
     code = """if True:
         import socket
-        from raftchaos.probes.probers.base import ProbePolicy
+        from raftchaos.probes.access.interface import ProbePolicy
         from raftchaos.probes.access.unprivileged_ops import AddressBlockedError, start_connect
         with socket.create_server(("", 7480)):
             for host in ("192.0.2.1", "192.0.2.2", "::ffff:192.0.2.2"):
@@ -168,7 +168,7 @@ def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() 
 def test_a_link_local_address_is_closed_unless_the_operator_allows_it() -> None:
     code = """if True:
         import socket
-        from raftchaos.probes.probers.base import ProbePolicy
+        from raftchaos.probes.access.interface import ProbePolicy
         from raftchaos.probes.access.unprivileged_ops import AddressBlockedError, start_connect
         with socket.create_server(("", 7480)):
             start_connect("169.254.0.7", 7480, ProbePolicy(allow_link_local=True)).close()
@@ -208,7 +208,7 @@ def test_the_same_port_of_another_machine_is_open() -> None:
     """Nobody has the address, so the connection stays pending."""
     code = """if True:
         import subprocess
-        from raftchaos.probes.probers.base import ProbePolicy
+        from raftchaos.probes.access.interface import ProbePolicy
         from raftchaos.probes.access.unprivileged_ops import start_connect
         subprocess.run(["ip", "route", "add", "198.51.100.0/24", "dev", "lo"], check=True)
         start_connect("198.51.100.1", 7480, ProbePolicy(blocked_ports=frozenset([7480]))).close()
