@@ -30,11 +30,11 @@ from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import JobCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.model.trace import TrialFault
-from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import after_response, faults
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.knowledge import Knowledge

@@ -36,11 +36,11 @@ from raftchaos.scan.history.serializability.single_send import SingleSendRows
 from raftchaos.scan.history.writes import commit_points, is_job, is_outside_write, resource_of, surely_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import Basis, Classification, Role
 from raftchaos.scan.model.transactions import DATA_KINDS
-from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem

@@ -27,10 +27,11 @@ from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import DATA_KINDS, may_write, split_transactions
-from raftchaos.scan.model.trials import Impact, ProcedureName
+from raftchaos.scan.model.trials import Impact
 from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem

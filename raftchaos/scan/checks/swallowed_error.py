@@ -66,7 +66,7 @@ from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import faults, interruptions, repetitions
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -200,7 +200,7 @@ def follow_up(history: History, profile: RequestProfile, knowledge: Knowledge) -
     It is needed if a request in a retry trial has succeeded at once, although it has lost its main write.
     """
     trial = history.trial
-    if trial.procedure not in (ProcedureName.RETRY, ProcedureName.CONFLICT) or len(history.copies) != 1:
+    if not trial.traits.begins_as_single_send or len(history.copies) != 1:
         return None
     comparison = EffectComparison(history, profile, essential_writes(profile, knowledge.classifier))
     is_lost = history.outcome.is_good and bool(comparison.absent) and _lacks_purpose(comparison, knowledge)

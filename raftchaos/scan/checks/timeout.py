@@ -22,9 +22,10 @@ from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Pla
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Gap, GapKind, NotTested
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.trials import Impact, ProcedureName
+from raftchaos.scan.model.trials import Impact
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
@@ -85,7 +86,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if profile.is_batch_job and not history.has_pending_call:
         return None
     # Added latency and other sends make a trial slow even if each call has a timeout.
-    if trial.has_fault("latency") or trial.procedure not in (ProcedureName.SEND, ProcedureName.HOLD):
+    if trial.has_fault("latency") or not trial.traits.shows_response_time:
         return None
     # A single error reply has asked for a pause, with `Retry-After`.
     if trial.impact is Impact.SINGLE_FAILURE and trial.has_fault("http_error"):

@@ -17,8 +17,8 @@ from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Pla
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
-from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding

@@ -17,9 +17,9 @@ from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History, SecondCopy
 from raftchaos.scan.history.stale_reads import statement_of
 from raftchaos.scan.history.writes import is_job, resource_of
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.transactions import returns_data, split_transactions
-from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.results.finding_details import TimelineEvent
 
 

@@ -12,9 +12,9 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProto
 from raftchaos.reports.text import count_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.procedures import SendPattern
 from raftchaos.scan.model.profiles import RequestProfile, call_key
 from raftchaos.scan.model.transactions import returns_data, split_transactions
-from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.results.finding_details import EventKind, TimelineEvent
 
 _MAX_CALLS: Final = 12
@@ -106,10 +106,10 @@ def trial_timeline(history: History) -> tuple[TimelineEvent, ...]:
         return ()
     sent_at = history.sent_at or calls[0].started_at
     response = response_text(history.outcome)
-    if history.trial.procedure in (ProcedureName.KEEP_SENDING, ProcedureName.FAIL_REPEATEDLY):
+    if history.trial.traits.sends is SendPattern.SERIES:
         response = f"last {response}"
     milestones = [Milestone(sent_at + history.seconds, response)]
-    if history.trial.procedure is ProcedureName.IDLE:
+    if history.trial.traits.sends is SendPattern.NONE:
         milestones = []
     elif history.bystanders:
         milestones = [

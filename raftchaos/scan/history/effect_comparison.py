@@ -20,7 +20,6 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import is_job, is_outside_write, resource_of, stored_writes
 from raftchaos.scan.model.profiles import SETUP_KINDS, CallKey, RequestProfile, UsualWrite, call_key
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.trials import ProcedureName
 
 
 class Repetition(NamedTuple):
@@ -70,7 +69,7 @@ class EffectComparison:
         trial = self.history.trial
         if not trial.traces_one_send:
             has_later_work = any(write.seconds_after_response is not None for write in self.profile.effect)
-            is_alone = trial.procedure in (ProcedureName.SEND, ProcedureName.KEEP_SENDING) and not has_later_work
+            is_alone = trial.traits.ends_with_lone_send and not has_later_work
             return is_alone and self.history.has_all_calls and bool(self.history.trace)
         further_calls = [call for call in self.history.calls if not self.profile.distinct_call(call)]
         reads_source = any(call.kind is CallKind.READ and call.proxy != trial.dependency for call in further_calls)

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import KW_ONLY, dataclass, replace
 from enum import Enum, IntEnum, auto
 from functools import cached_property
-from typing import Final
 
 import msgspec
 
 from raftchaos.common.records.record import pack
 from raftchaos.scan.model.cases import Site
+from raftchaos.scan.model.procedures import ProcedureName, ProcedureTraits, SendPattern
 from raftchaos.scan.model.sqlite import FAILURE_FAULT, SELECTOR_PARAMETER
 from raftchaos.scan.model.trace import TrialFault
 
@@ -28,74 +28,6 @@ class Impact(IntEnum):
     """One call fails however often it is tried."""
     SLOW = auto()
     """The trial takes seconds, and cannot overlap with others."""
-
-
-class ProcedureName(Enum):
-    """The name of the procedure that carries out a trial; see `raftchaos.scan.procedures.kinds`."""
-
-    SEND = auto()
-    """Send the request once, and wait for it to end."""
-    REPLY_LATE = auto()
-    """Send the request once, and deliver a held reply well after the request has ended, or else after `--timeout`."""
-    AWAIT_RELAY = auto()
-    """Send the request once, and keep the faults until the background work that it causes has met them."""
-    READ_BACK = auto()
-    """Send the request once, and compare the responses to the trial's bystanders before and after it."""
-    REFILL = auto()
-    """Send the request while the trial's context makes it miss a cache, and compare its later responses."""
-    HOLD = auto()
-    """Send the request, and wait while its call is held. Trials of this kind overlap with each other."""
-    KEEP_SENDING = auto()
-    """Send the request again and again, until it succeeds or the time for recovery has passed."""
-    SATURATE = auto()
-    """Send the request many times at once, and then send the trial's bystanders."""
-    FAIL_REPEATEDLY = auto()
-    """Send the request until its call has failed more often than a large pool has slots."""
-    IDLE = auto()
-    """Send no request during the faults, which are meant for the background work. The site names no request."""
-    RACE = auto()
-    """Send a second copy of the request while a call of the first one is held."""
-    TABLE_RACE = auto()
-    """Send two copies while a table is locked, so that both wait within the trigger or procedure that writes it."""
-    PAIR = auto()
-    """Do the same as `RACE` with the other request of the trial's pair. Without faults, send both in sequence."""
-    RETRY = auto()
-    """Send the request, and send it again without the faults if it has failed."""
-    CRASH = auto()
-    """Kill the service while a reply is held, restart it, and send the request again."""
-    REDELIVER = auto()
-    """Send the request twice in sequence."""
-    COMMIT_LATE = auto()
-    """Hold a commit for as long as the workers need for the request's jobs."""
-    CONFLICT = auto()
-    """Do the same as `RETRY`, with a fault that invites the service to repeat its transaction by itself."""
-    RESTART = auto()
-    """Send the request, restart the service before the client gets the response, and then let the flow go on."""
-    LONG_OUTAGE = auto()
-    """Send the request, keep the dependency of its job down for many seconds, and then let the flow go on."""
-
-
-_SINGLE_SEND_PROCEDURES: Final = frozenset(
-    {
-        ProcedureName.SEND,
-        ProcedureName.REPLY_LATE,
-        ProcedureName.AWAIT_RELAY,
-        ProcedureName.READ_BACK,
-        ProcedureName.REFILL,
-    }
-)
-_REPEATING_PROCEDURES: Final = frozenset(
-    {
-        ProcedureName.RACE,
-        ProcedureName.TABLE_RACE,
-        ProcedureName.PAIR,
-        ProcedureName.RETRY,
-        ProcedureName.CRASH,
-        ProcedureName.REDELIVER,
-        ProcedureName.COMMIT_LATE,
-        ProcedureName.CONFLICT,
-    }
-)
 
 
 class Preparation(Enum):
@@ -173,47 +105,64 @@ class Trial:
 
     An exit or late damage still counts.
     """
+    is_optional: bool = False
+    """Whether the trial runs last, and only if there is time to spare. A scan can pass without it."""
+
+    # ---- The argument of the procedure. A trial has at most one, and recordings store each under its own name.
+    _: KW_ONLY
     pair: Pair | None = None
     """The steps of a `ProcedureName.PAIR`. `request` is the one that is sent first."""
     locked_table: str | None = None
     """The table of a `ProcedureName.TABLE_RACE`. The trial's fault at the proxy then only names its site."""
     restart: Restart | None = None
     """The stop of a `ProcedureName.RESTART`. It is None in the control."""
-    is_optional: bool = False
-    """Whether the trial runs last, and only if there is time to spare. A scan can pass without it."""
+
+    @property
+    def traits(self) -> ProcedureTraits:
+        """The traits of the trial's procedure."""
+        return self.procedure.traits
 
     @cached_property
     def site(self) -> Site:
         """The site of the faults."""
-        return Site("" if self.procedure is ProcedureName.IDLE else self.request, self.dependency, self.call)
+        return Site("" if self.traits.sends is SendPattern.NONE else self.request, self.dependency, self.call)
 
     @property
     def name(self) -> str:
         """The procedure, the request and the faults, such as "hold GET /cart: blackhole at redis (name=GET)"."""
         faults = " + ".join(map(_fault_name, (*self.context, *self.faults)))
         action = f"{self.procedure.name.lower()} {self.site.request}".rstrip()
-        if self.pair is not None:
-            action += f" with {self.pair.other_than(self.request)}"
-        if self.locked_table is not None:
-            action += f" on {self.locked_table}"
-        if self.restart is not None:
-            action += " by a kill" if self.restart.is_kill else " by the stop signal"
-            action += (
-                f" with a {self.restart.job_state.name.lower()} job at {self.dependency}" if self.dependency else ""
-            )
+        if argument := self._describe_argument():
+            action += f" {argument}"
         return f"{action}: {faults}" if faults else action
+
+    def _describe_argument(self) -> str | None:
+        if self.pair is not None:
+            return f"with {self.pair.other_than(self.request)}"
+        if self.locked_table is not None:
+            return f"on {self.locked_table}"
+        if self.restart is None:
+            return None
+        stop = "by a kill" if self.restart.is_kill else "by the stop signal"
+        job = f"a {self.restart.job_state.name.lower()} job at {self.dependency}"
+        return f"{stop} with {job}" if self.dependency else stop
 
     @cached_property
     def key(self) -> bytes:
         """A value that is equal for trials that do the same, so that checks can share them."""
-        details: tuple[object, ...] = () if self.pair is None else self.pair.steps
+        common = (self.request, self.faults, self.procedure.name, self.preparation.name, self.context)
+        # A restart has no fault that names the dependency of the job.
+        job_dependency = (self.dependency,) if self.follows_response else ()
+        return pack((*common, *job_dependency, *self._argument_values()))
+
+    def _argument_values(self) -> tuple[object, ...]:
+        if self.pair is not None:
+            return self.pair.steps
         if self.locked_table is not None:
-            details = (self.locked_table,)
-        if self.follows_response:  # A restart has no fault that names the dependency of the job.
-            details = (self.dependency,)
+            return (self.locked_table,)
         if self.restart is not None:
-            details += (self.restart.is_kill, self.restart.job_state.name)
-        return pack((self.request, self.faults, self.procedure.name, self.preparation.name, self.context, *details))
+            return (self.restart.is_kill, self.restart.job_state.name)
+        return ()
 
     @property
     def replay_key(self) -> bytes:
@@ -238,22 +187,23 @@ class Trial:
     @property
     def sends_once(self) -> bool:
         """Whether the calls in the trial's history are those of a single send to the warm service."""
-        return self.procedure in (ProcedureName.SEND, ProcedureName.REPLY_LATE) and self.preparation is Preparation.NONE
+        return self.traits.sends is SendPattern.ONCE and self.preparation is Preparation.NONE
 
     @property
     def traces_one_send(self) -> bool:
         """Whether the trace in the trial's history is that of a single send. A restart may have preceded it."""
-        return self.procedure in _SINGLE_SEND_PROCEDURES and self.preparation is not Preparation.RECONNECT
+        is_single = self.traits.sends in (SendPattern.ONCE, SendPattern.ONCE_WITH_FOLLOW_UP)
+        return is_single and self.preparation is not Preparation.RECONNECT
 
     @property
     def is_repetition(self) -> bool:
         """Whether the trial's total effect is compared with that of serial runs."""
-        return self.procedure in _REPEATING_PROCEDURES
+        return self.traits.sends is SendPattern.COPIES
 
     @property
     def follows_response(self) -> bool:
         """Whether the fault begins only after the request has had its response."""
-        return self.procedure in (ProcedureName.RESTART, ProcedureName.LONG_OUTAGE)
+        return self.traits.sends is SendPattern.BEFORE_FAULT
 
     def has_fault(self, *fault_types: str) -> bool:
         return any(fault.type in fault_types for fault in self.faults)

@@ -15,10 +15,11 @@ from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.history.later_state import is_essential
 from raftchaos.scan.history.writes import is_job
 from raftchaos.scan.model.cases import Site
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import CallKey, JobCall, NextStep, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import Impact, JobState, ProcedureName, Restart, Trial
+from raftchaos.scan.model.trials import Impact, JobState, Restart, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 

@@ -14,10 +14,11 @@ from typing import Final
 from raftchaos.proxy.results.calls import CONNECT_CALL, CallKind
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model.cases import WHOLE_DEPENDENCY, Exemption
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import DATA_KINDS, may_write
-from raftchaos.scan.model.trials import Preparation, ProcedureName, Trial
+from raftchaos.scan.model.trials import Preparation, Trial
 from raftchaos.scan.planning.deployments import is_health_check
 from raftchaos.scan.planning.knowledge import Knowledge
 

@@ -11,9 +11,9 @@ from raftchaos.scan.history.classifier import words_of
 from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
 from raftchaos.scan.model.cases import Exemption, GapKind, NotApplicable, NotTested, Site
 from raftchaos.scan.model.criticality import Criticality
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import matrix
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.sqlite import is_sqlite

@@ -14,11 +14,12 @@ from typing import Any, Final
 
 from raftchaos.proxy.results.calls import AMQP_PUBLISH_CALL, CallKind, CallProtocol
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.sqlite import HOLD_FAULT
 from raftchaos.scan.model.trace import TrialFault
-from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Preparation, Trial
 from raftchaos.scan.planning.sqlite import is_sqlite, with_transaction
 
 MAX_CALLS_PER_NAME: Final = 5

@@ -11,10 +11,11 @@ from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.writes import commit_points
 from raftchaos.scan.model.cases import Exemption, Gap
 from raftchaos.scan.model.outcomes import OutcomeKind
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import FaultTemplate, traits_of
 from raftchaos.scan.model.transactions import Transaction, may_write
-from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 

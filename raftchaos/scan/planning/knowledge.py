@@ -19,6 +19,7 @@ from raftchaos.scan.history.serializability.baselines import CopyBaseline, PairB
 from raftchaos.scan.history.serializability.comparison import Comparison
 from raftchaos.scan.history.serializability.single_send import SingleSendRows
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import (
     SETUP_KINDS,
     WARM_SENDS,
@@ -31,7 +32,7 @@ from raftchaos.scan.model.profiles import (
 )
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.model.trials import Pair, ProcedureName, Trial
+from raftchaos.scan.model.trials import Pair, Trial
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.destinations import Destinations
 from raftchaos.scan.planning.irregular_calls import with_cold_start, with_fallback_calls, with_irregular_calls
@@ -321,7 +322,7 @@ class Knowledge:
         self.past[trial.key] = past
         self._past_by_request.setdefault(trial.request, {})[trial.key] = past
         self._past_by_call.setdefault((trial.dependency, trial.call), {})[trial.key] = past
-        if trial.procedure in (ProcedureName.HOLD, ProcedureName.REPLY_LATE):
+        if trial.traits.withholds_reply:
             self.held_call_trials.append(past)
 
     def has_timeout(self, dependency: str) -> bool:

@@ -23,8 +23,9 @@ from raftchaos.common.records.record import pack
 from raftchaos.proxy.results.calls import Call, CallOutcome, CallProtocol
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import resource_of, stored_writes
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.transactions import may_write, split_transactions
-from raftchaos.scan.model.trials import Preparation, ProcedureName, Trial
+from raftchaos.scan.model.trials import Preparation, Trial
 from raftchaos.scan.planning.paths import selected_calls
 
 _MAX_CALLS: Final = 200_000

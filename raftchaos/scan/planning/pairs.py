@@ -24,9 +24,10 @@ from raftchaos.scan.history.serializability.comparison import Comparison
 from raftchaos.scan.history.stale_reads import may_select_row, statement_of
 from raftchaos.scan.history.writes import is_lasting_write, stored_writes
 from raftchaos.scan.model.cases import Exemption, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.transactions import returns_data, split_transactions
-from raftchaos.scan.model.trials import Impact, Pair, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Pair, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.data_writes import best_hold_point, writes_of_data
 from raftchaos.scan.planning.interruptions import selector_of

@@ -22,16 +22,16 @@ from raftchaos.scan.history.writes import is_job, stored_writes
 from raftchaos.scan.model.profiles import Background, CallKey, RequestKind, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import DATA_KINDS
-from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 
 
 def can_share_run(trial: Trial, profile: RequestProfile) -> bool:
     """Return whether a trial needs no more than a working request, and does not disturb the service for long."""
-    if profile.is_batch_job:
+    if profile.is_batch_job or not trial.traits.can_share_run:
         return False
     if trial.is_repetition:
-        return trial.procedure not in (ProcedureName.CRASH, ProcedureName.PAIR)
-    is_plain = trial.procedure is ProcedureName.SEND and trial.sends_once and not (trial.context or trial.only_for)
+        return True
+    is_plain = trial.sends_once and not (trial.context or trial.only_for)
     return is_plain and trial.impact is not Impact.SLOW
 
 

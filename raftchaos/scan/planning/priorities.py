@@ -20,10 +20,11 @@ from typing import Final, NamedTuple
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.writes import is_outside_write
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import CallKey, RequestProfile
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import DATA_KINDS, Transaction, returns_data
-from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Preparation, Trial
 from raftchaos.scan.planning import after_response, repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.paths import can_share_run, closes_connections, faulted_call
@@ -293,7 +294,7 @@ def _priority_for_dependency(trial: Trial, first: _FirstTrials) -> Priority | No
         priority = Priority.FIRST_RESET
     elif trial.impact is Impact.OUTAGE:
         priority = Priority.FIRST_OUTAGE
-    elif trial.procedure in (ProcedureName.HOLD, ProcedureName.KEEP_SENDING):
+    elif trial.traits.runs_early:
         priority = Priority.FIRST_SLOW_FAULT
     else:
         return None

@@ -10,8 +10,9 @@ from raftchaos.common.records.record import pack
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.requests import History, SecondCopy, is_accepted
 from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import RequestProfile, call_key
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.paths import faulted_call
 
 _MAX_MISSES: Final = 2

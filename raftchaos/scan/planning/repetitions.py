@@ -21,10 +21,11 @@ from raftchaos.scan.history.row_effects import indirectly_changed_tables, rows_s
 from raftchaos.scan.history.totals import TotalEffect
 from raftchaos.scan.history.writes import NOT_A_WRITE, commit_points, is_job, may_manage_queue, stored_writes
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import Transaction, may_write, returns_data
-from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.data_writes import best_hold_point, writes_of_data
 from raftchaos.scan.planning.interruptions import selector_of

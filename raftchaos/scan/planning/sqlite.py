@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.model.sqlite import (
     COMMIT,
@@ -22,7 +23,7 @@ from raftchaos.scan.model.sqlite import (
     selector_of_transaction,
 )
 from raftchaos.scan.model.trace import TrialFault
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.trials import Trial
 
 NOT_FOR_FILE: Final = NotApplicable(
     "not_for_file", "SQLite is a file, which has no connection, and whose transactions fail as a whole"
@@ -30,17 +31,6 @@ NOT_FOR_FILE: Final = NotApplicable(
 _NO_CRASH: Final = NotTested(
     "no_crash_in_sqlite", "the scan does not kill a service right after a commit in SQLite", GapKind.OUT_OF_SCOPE
 )
-_PROCEDURES: Final = frozenset(
-    {
-        ProcedureName.SEND,
-        ProcedureName.READ_BACK,
-        ProcedureName.RETRY,
-        ProcedureName.RACE,
-        ProcedureName.PAIR,
-        ProcedureName.COMMIT_LATE,
-    }
-)
-"""The procedures that work with SQLite, because their fault needs to act only once."""
 
 
 def is_sqlite(call: Call) -> bool:
@@ -85,7 +75,7 @@ def why_impossible(trial: Trial, sqlite_names: set[str]) -> Exemption | None:
         if fault.proxy in sqlite_names:
             if trial.procedure is ProcedureName.CRASH:
                 return _NO_CRASH
-            if not _suits_sqlite(fault) or trial.procedure not in _PROCEDURES:
+            if not _suits_sqlite(fault) or not trial.traits.works_with_sqlite:
                 return NOT_FOR_FILE
             if selector_of_transaction(fault) is None:
                 return Gap.COLD_CALL

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from raftchaos.scan.history.deviations import Deviations
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History, Recovery
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import RequestProfile
-from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.procedures.events import Control
 from raftchaos.scan.procedures.health_check import LATE_EXIT_SECONDS, HealthCheck
 from raftchaos.scan.procedures.procedure import MAX_ATTEMPTS

@@ -11,10 +11,11 @@ from raftchaos.scan.history.effects import has_abandoned_transaction
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_job, stored_writes
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import RequestKind, RequestProfile
 from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
 from raftchaos.scan.procedures.in_flight import send_once
 from raftchaos.scan.procedures.request import ScanRequest

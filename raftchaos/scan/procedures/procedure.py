@@ -10,8 +10,9 @@ from typing import ClassVar, Final, NamedTuple
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Exemption, Gap
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import RequestProfile
-from raftchaos.scan.model.trials import Preparation, ProcedureName, Trial
+from raftchaos.scan.model.trials import Preparation, Trial
 from raftchaos.scan.planning.observations import ControlSend
 from raftchaos.scan.procedures import late_effects
 from raftchaos.scan.procedures.request import FlowStep

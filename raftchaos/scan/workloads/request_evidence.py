@@ -19,7 +19,8 @@ from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.evidence.timeline import normal_timeline, trial_timeline
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import RequestDropped
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.procedures import ProcedureName
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.procedures.locate import Locator, locating_trial, sampling_trials
 from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.results.finding_details import NoLocation, TimelineEvent

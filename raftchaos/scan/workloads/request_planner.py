@@ -9,7 +9,8 @@ from typing import Final
 from raftchaos.scan.checks.framework.check import Check, Judgment, Plan
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Exemption, Gap, NotTested, Site
-from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
+from raftchaos.scan.model.procedures import ProcedureName
+from raftchaos.scan.model.trials import Impact, Preparation, Trial
 from raftchaos.scan.planning import after_response, faults, first_round, interruptions, matrix, repetitions, sqlite
 from raftchaos.scan.planning.counted_sites import counted_site_of_exemption, counted_site_of_trial
 from raftchaos.scan.planning.irregular_calls import forced_misses

@@ -9,8 +9,9 @@ from typing import Final
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.framework.check import Check, Plan
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested, Site
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import JobCall, Occurrence, RequestProfile
-from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Preparation, Trial
 from raftchaos.scan.planning import after_response
 from raftchaos.scan.planning.clients import ClientTrials
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -52,7 +53,7 @@ def _needs_independent_sends(item: Trial | Exemption) -> bool:
     return isinstance(item, Trial) and (
         item.preparation is Preparation.RECONNECT
         or item.impact is Impact.HELD_CALL
-        or item.procedure in (ProcedureName.SATURATE, ProcedureName.READ_BACK, ProcedureName.REFILL)
+        or item.traits.needs_independent_sends
         or item.has_fault("half_open")
     )
 

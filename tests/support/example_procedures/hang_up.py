@@ -1,15 +1,17 @@
 """The procedure in which the client hangs up while the service waits for a call.
 
-To build it in, move this module to `raftchaos/scan/procedures/kinds`, and move its name to the real `ProcedureName`.
+To build it in, move this module to `raftchaos/scan/procedures/kinds`, and its name, with its traits, to the real
+`ProcedureName`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from enum import Enum, auto
+from enum import Enum
 
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.procedures import ProcedureTraits, SendPattern
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import faults
@@ -21,7 +23,11 @@ from raftchaos.scan.procedures.procedure import Procedure
 class ProcedureName(Enum):
     """Stands for the one edit that a new kind of trial needs outside of its module."""
 
-    HANG_UP = auto()
+    HANG_UP = ProcedureTraits(SendPattern.OVERLAPPING, needs_independent_sends=False)
+
+    @property
+    def traits(self) -> ProcedureTraits:
+        return self.value
 
 
 class HangUp(Procedure):

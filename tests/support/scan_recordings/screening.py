@@ -19,7 +19,8 @@ from raftchaos.scan.history.repairs import LaterSteps
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import AnyTrial
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.procedures import ProcedureName
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.observations import ColdStart, NormalSends, SerialCopies
 from raftchaos.scan.recording.entries import Entry

@@ -6,7 +6,7 @@ import importlib
 import inspect
 import pkgutil
 
-from raftchaos.scan.model.trials import ProcedureName
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.procedures.procedure import Procedure
 from raftchaos.scan.procedures.service import ScannedService
 

@@ -10,7 +10,8 @@ from raftchaos.scan.history.deviations import WrongResponse
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.content import StableContent
 from raftchaos.scan.model.outcomes import Outcome
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.procedures import ProcedureName
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.procedures.kinds.send import SendOnce
 from raftchaos.scan.procedures.recovery_watch import RESEND_PAUSE_SECONDS
 from raftchaos.scan.proxies.tracer import now

@@ -11,8 +11,9 @@ from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.serializability.baselines import MIN_SERIAL_RUNS
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotTested
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import RequestProfile
-from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.observations import SerialCopies
 from raftchaos.scan.procedures.procedure import Procedure, TimeLimit

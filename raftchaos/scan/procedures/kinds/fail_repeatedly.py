@@ -8,7 +8,8 @@ from typing import Final
 from raftchaos.scan.history.deviations import RepeatedFailures
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.procedures import ProcedureName
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.procedures.in_flight import Sends
 from raftchaos.scan.procedures.procedure import Procedure, TimeLimit
 from raftchaos.scan.proxies.tracer import now

@@ -24,8 +24,9 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.history.requests import History, Recovery, Release
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.trace import TrialFault
-from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.procedures.events import Interfered
 from raftchaos.scan.procedures.in_flight import Send, Sends
 from raftchaos.scan.procedures.kinds.send import SendOnce

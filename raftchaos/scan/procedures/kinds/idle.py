@@ -12,9 +12,10 @@ from raftchaos.scan.history.deviations import Deviations
 from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.model.content import WHOLE_BODY, StableContent
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.settings import CIRCUIT_BREAKER_FACTOR
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.background import BackgroundCall, cycle_seconds
 from raftchaos.scan.procedures.procedure import Procedure
 from raftchaos.scan.proxies.tracer import now

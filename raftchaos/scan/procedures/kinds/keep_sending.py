@@ -10,10 +10,11 @@ from msgspec import structs
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.transactions import may_write
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, MIN_REFUSALS
 from raftchaos.scan.procedures.in_flight import send_until_admitted
 from raftchaos.scan.procedures.kinds.send import SEND_PAUSE_SECONDS, SendOnce

@@ -10,7 +10,8 @@ from raftchaos.scan.history.requests import History, is_server_error
 from raftchaos.scan.history.serializability.baselines import MIN_SERIAL_RUNS
 from raftchaos.scan.model.cases import Exemption, Gap, NotApplicable
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.trials import Pair, ProcedureName, Trial
+from raftchaos.scan.model.procedures import ProcedureName
+from raftchaos.scan.model.trials import Pair, Trial
 from raftchaos.scan.planning import pairs
 from raftchaos.scan.planning.observations import SerialPair
 from raftchaos.scan.procedures.events import Discarded

@@ -34,9 +34,10 @@ from raftchaos.scan.history.requests import History, Recovery, Response
 from raftchaos.scan.history.writes import confirmed_writes, is_lasting_write, is_outside_write
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import ClientFailure
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import SETUP_KINDS, CallKey, JobCall, NextStep, RequestProfile, call_key
 from raftchaos.scan.model.trace import TrialFault
-from raftchaos.scan.model.trials import JobState, ProcedureName, Trial
+from raftchaos.scan.model.trials import JobState, Trial
 from raftchaos.scan.planning import after_response
 from raftchaos.scan.procedures.in_flight import Sends, tear_down_flows
 from raftchaos.scan.procedures.procedure import Procedure, TimeLimit

@@ -13,9 +13,10 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.history.requests import History, Response
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.protocols import traits_of
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures.in_flight import Send, Sends

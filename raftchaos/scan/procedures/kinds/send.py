@@ -8,9 +8,10 @@ from typing import Final
 from raftchaos.proxy.results.calls import CallOutcome
 from raftchaos.scan.history.requests import History, Response
 from raftchaos.scan.model.cases import Exemption, Gap
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.trace import TrialFault
-from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Preparation, Trial
 from raftchaos.scan.planning import interruptions
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, outage
 from raftchaos.scan.procedures import late_effects

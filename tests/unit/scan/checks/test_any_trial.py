@@ -14,9 +14,10 @@ from raftchaos.scan.checks.framework.check import Check, Weakness
 from raftchaos.scan.checks.swallowed_error import MAY_BE_BEST_EFFORT, MAY_BE_SHOWN_LATER, Loss
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import Background, RequestProfile
 from raftchaos.scan.model.trace import TrialFault
-from raftchaos.scan.model.trials import Impact, Preparation, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Preparation, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.workloads.judging import judge_request

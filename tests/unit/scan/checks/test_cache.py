@@ -16,7 +16,8 @@ from raftchaos.scan.history.deviations import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap, NotApplicable
 from raftchaos.scan.model.outcomes import Outcome
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.procedures import ProcedureName
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import faults, interruptions
 from tests.support.scan_traces import (
     bad,

@@ -23,7 +23,7 @@ from raftchaos.scan.checks.framework.check import Check, Weakness
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.model.cases import Gap, NotApplicable
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
-from raftchaos.scan.model.trials import ProcedureName
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.planning import faults
 from raftchaos.scan.workloads.judging import judge_request
 from tests.support.scan_traces import (

@@ -19,9 +19,10 @@ from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKin
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.harms import Severity
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import Background, RequestProfile
 from raftchaos.scan.model.rows import RowChanges, TableLimit
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.recording.encoding import Encoder, decode
 from raftchaos.scan.wording.rows import describe_rows

@@ -15,8 +15,8 @@ from raftchaos.scan.checks import timeout, wrong_status
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.evidence.stacks import Frame, Stack
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import RequestKind
-from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.finding_details import NoLocation, SourceLine
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent

@@ -15,7 +15,7 @@ from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.deviations import CallOrigin
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.model.trials import ProcedureName
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.procedures.request import FlowRun
 from raftchaos.scan.results.replay_id import Replay
 from raftchaos.scan.results.scan_result import Finding, ScanResult

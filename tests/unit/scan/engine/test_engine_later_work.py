@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model.trials import ProcedureName
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.procedures.request import FlowRun
 from raftchaos.scan.workloads.flows.sequence import SequenceFlow
 from tests.support.scanned_services import fingerprints

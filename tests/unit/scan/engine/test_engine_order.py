@@ -12,7 +12,7 @@ from raftchaos.scan.checks import recovery, wrong_status
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.model.cases import AnyHistory, Gap
-from raftchaos.scan.model.trials import ProcedureName
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import FindingConfirmed, ScanEvent, TrialStarted
 from tests.support.scanned_services import SETTINGS, BreakableService, Dependencies, Endpoint, engine_for, fingerprints

@@ -6,7 +6,7 @@ import pytest
 
 from raftchaos.common.verdict import Verdict
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model.trials import ProcedureName
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.scanned_services import fingerprints

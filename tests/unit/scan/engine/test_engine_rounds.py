@@ -14,8 +14,9 @@ from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import AnyHistory, Gap
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.settings import ScanSettings
-from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.procedures.request import FlowRun
 from raftchaos.scan.recording.entries import Occasion
 from raftchaos.scan.results.progress import DependenciesAdded, LastFlowLearned, LearningStarted, ScanEvent, TrialStarted

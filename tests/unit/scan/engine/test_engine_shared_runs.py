@@ -10,7 +10,8 @@ import pytest
 from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import CaseStatus
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.procedures import ProcedureName
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.procedures.request import FlowRun
 from tests.support.scanned_services import fingerprints
 from tests.support.simulated_shop.scans import SimulatedShop

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import Background, NextStep, RequestProfile, call_key
-from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning import after_response
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.job_calls import with_job_calls

@@ -12,8 +12,9 @@ from raftchaos.scan.checks import duplicate_write, failover, leak, recovery, tim
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestKind, RequestProfile
-from raftchaos.scan.model.trials import Preparation, ProcedureName, Trial
+from raftchaos.scan.model.trials import Preparation, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.clients import ClientTrials
 from tests.support.scan_traces import bad, call, good, knowledge_of, profile, sql_transaction

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.scan.model.trials import ProcedureName, Trial
+from raftchaos.scan.model.procedures import ProcedureName
+from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.planning import pairs, repetitions
 from tests.support.request_pairs import EARLIER, LATER, OPEN, PAY, READ, TITLE, commuting, step, update
 from tests.support.scan_traces import knowledge_of

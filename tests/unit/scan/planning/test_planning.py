@@ -15,8 +15,9 @@ from raftchaos.scan.checks.framework.registry import select_checks
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import WARM_SENDS, DistinctCall, RequestKind
-from raftchaos.scan.model.trials import Impact, ProcedureName, Trial
+from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import faults, matrix
 from raftchaos.scan.planning.priorities import Priorities
 from raftchaos.scan.planning.schedule import Schedule

@@ -22,10 +22,10 @@ from raftchaos.scan.history.requests import History, Hold, Recovery, Response, S
 from raftchaos.scan.model.cases import Site
 from raftchaos.scan.model.content import Content
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.rows import Cell, CellChange, CellKind, ChangedRow, RowChanges
 from raftchaos.scan.model.settings import ScanSettings, WorkerSettings
-from raftchaos.scan.model.trials import ProcedureName
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.observations import BackgroundWork, NormalSends, SerialCopies
 from raftchaos.scan.recording.entries import Entry, Occasion, ScanOptions
