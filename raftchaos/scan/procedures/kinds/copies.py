@@ -17,7 +17,16 @@ from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.observations import SerialCopies
 from raftchaos.scan.procedures.procedure import Procedure, TimeLimit
-from raftchaos.scan.procedures.repetition import Interference, Repetition
+from raftchaos.scan.procedures.repetition import (
+    ConflictRun,
+    CrashRun,
+    LateCommitRun,
+    RaceRun,
+    Repetition,
+    RetryRun,
+    SerialRun,
+    TableRaceRun,
+)
 from raftchaos.scan.procedures.request import Repeatable
 from raftchaos.scan.procedures.service import ScannedService
 
@@ -39,7 +48,8 @@ Any crash but the first must be able to end within it, including the restart of 
 class _SendingCopies(Procedure):
     """Sends copies of a request, after the serial runs with which the checks compare them."""
 
-    interference: ClassVar[Interference]
+    run_type: ClassVar[type[Repetition]]
+    """The way to run a trial that has faults."""
     needs_optional_writes: ClassVar[bool] = False
     """Whether the trials can only be judged once failed commits have shown which writes are optional."""
     stops_after_finding: ClassVar[bool] = True
@@ -79,7 +89,8 @@ class _SendingCopies(Procedure):
         assert isinstance(request, Repeatable), "only HTTP requests get these trials"
         copies = await request.identical_copies(self._tracer.expected_work.expect)
         await self._tracer.wait_for_later_work()
-        history = await Repetition(trial, (copies, copies), self._service).run(self.interference, grace_seconds)
+        run_type = self.run_type if trial.faults else SerialRun
+        history = await run_type(trial, (copies, copies), self._service).run(grace_seconds)
         if len(history.affected_calls) > 1:  # The service's own retries may have opened a circuit breaker.
             self._health.note_faults(replace(trial, impact=Impact.LASTING_FAILURE))
         return history
@@ -134,7 +145,7 @@ class Race(_SendingCopies):
     """Sends a second copy of the request while a call of the first one is held."""
 
     name = ProcedureName.RACE
-    interference = Interference.SECOND_COPY
+    run_type = RaceRun
     stops_after_finding = False
 
     def reason_to_skip(self, trial: Trial) -> Exemption | None:
@@ -147,7 +158,7 @@ class TableRace(Race):
     """Sends two copies of the request while the scan locks a table that a trigger or a procedure writes."""
 
     name = ProcedureName.TABLE_RACE
-    interference = Interference.TABLE_LOCK
+    run_type = TableRaceRun
 
     def __init__(self, service: ScannedService) -> None:
         super().__init__(service)
@@ -180,7 +191,7 @@ class Redeliver(_SendingCopies):
     """Sends the request twice in sequence."""
 
     name = ProcedureName.REDELIVER
-    interference = Interference.FAILURE
+    run_type = SerialRun
 
     def controls(self, trial: Trial) -> list[Trial]:
         """Return a serial run under the procedure of a race.
@@ -199,14 +210,14 @@ class CommitLate(_SendingCopies):
     """Holds a commit for as long as the workers need for the request's jobs."""
 
     name = ProcedureName.COMMIT_LATE
-    interference = Interference.DELAY
+    run_type = LateCommitRun
 
 
 class Conflict(_SendingCopies):
     """Lets the database abort a transaction in a way that invites the service to repeat it by itself."""
 
     name = ProcedureName.CONFLICT
-    interference = Interference.CONFLICT
+    run_type = ConflictRun
     needs_optional_writes = True
 
 
@@ -214,7 +225,7 @@ class Retry(_SendingCopies):
     """Sends the request, and sends it again without the faults if it has failed."""
 
     name = ProcedureName.RETRY
-    interference = Interference.FAILURE
+    run_type = RetryRun
     needs_optional_writes = True
     stops_after_finding = False
 
@@ -233,7 +244,7 @@ class Crash(Retry):
     """
 
     name = ProcedureName.CRASH
-    interference = Interference.CRASH
+    run_type = CrashRun
     stops_after_finding = True
     may_restart_service = True
 

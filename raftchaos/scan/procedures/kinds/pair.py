@@ -17,7 +17,7 @@ from raftchaos.scan.planning.observations import SerialPair
 from raftchaos.scan.procedures.events import Discarded
 from raftchaos.scan.procedures.in_flight import set_up_pair, wait_for_rate_limit
 from raftchaos.scan.procedures.procedure import Procedure
-from raftchaos.scan.procedures.repetition import Interference, Repetition
+from raftchaos.scan.procedures.repetition import RaceRun, SerialRun
 from raftchaos.scan.procedures.service import ScannedService
 
 _SERIAL_RUNS_FOR_WEAKNESS: Final = MIN_SERIAL_RUNS + 1
@@ -84,8 +84,9 @@ class PairRace(Procedure):
         if requests is None:
             return History(trial, Outcome(OutcomeKind.NOT_REACHED), seconds=0.0, took_effect=not trial.faults)
         first, second = requests if trial.request == pair.earlier else reversed(requests)
+        run_type = RaceRun if trial.faults else SerialRun
         while True:
-            history = await Repetition(trial, (first, second), self._service).run(Interference.SECOND_COPY, 0.0)
+            history = await run_type(trial, (first, second), self._service).run(grace_seconds=0.0)
             # The same two requests serve again, since the steps before them might use up the rate limit each time.
             request = self._service.requests[trial.request]
             if not await wait_for_rate_limit(request, history.outcome, history.sent_at, self._tracer):
