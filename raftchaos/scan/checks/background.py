@@ -42,6 +42,7 @@ from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import paragraph, request_label
 from raftchaos.scan.wording.workers import describe_trials, queue_label
 
+_SUBSCRIPTION_CAUSE: Final = "subscription"
 _CALL_OF_REQUEST: Final = NotApplicable("call_of_request", "the check tests the calls between requests")
 _NO_JOB: Final = NotApplicable("no_job", "the check tests the calls that the response does not wait for")
 TOO_RARE: Final = NotTested(
@@ -74,7 +75,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if is_own_trial and history.recovery.exit_code is not None:
         return Gap.SERVICE_EXITED
     if deviations.lacks(CallOrigin.SUBSCRIPTION):
-        return judge_deviations(history, knowledge.settings, "subscription")
+        return judge_deviations(history, knowledge.settings, _SUBSCRIPTION_CAUSE)
     if deviations.lacks(CallOrigin.PERIODIC) or (is_own_trial and not deviations.missing_calls and deviations):
         return judge_deviations(history, knowledge.settings, "poller")
     return None
@@ -83,7 +84,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 def describe(finding: Finding, dependency: Dependency) -> Description:
     title = f"A failed background call to {dependency.name} does lasting damage"
     fix = "Catch errors inside the background loop, keep the last good result, and try again in the next round."
-    if finding.cause == "subscription":
+    if finding.cause == _SUBSCRIPTION_CAUSE:
         title = f"A subscription at {dependency.name} is not renewed"
         fix = "When the subscriber's connection ends, connect and subscribe again, with a pause, until it works."
     return Description(title=title, text=describe_lasting_change(finding), fix=fix)

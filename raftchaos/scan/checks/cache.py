@@ -45,6 +45,7 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding, Problem
 from raftchaos.scan.wording.sentences import describe_deviations, describe_outcome, request_label
 
+_STALE_CAUSE: Final = "stale"
 _NAME: Final = "cache"
 _NO_CALL_OF_CACHE: Final = NotApplicable("no_call_of_cache", "the call neither reads, updates nor fills a cache")
 NOT_A_CACHE: Final = NotApplicable("not_a_cache", "after a miss, the request does not restore the value from elsewhere")
@@ -152,7 +153,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return _judge_forced_miss(history, profile, knowledge)
     is_confirmed = history.outcome.is_good and history.outcome.status != HTTPStatus.ACCEPTED
     if trial.procedure is ProcedureName.READ_BACK and is_confirmed and wrong != ():
-        return _cached(history, "stale", wrong, knowledge) if wrong else NOT_VISIBLE
+        return _cached(history, _STALE_CAUSE, wrong, knowledge) if wrong else NOT_VISIBLE
     return None if history.has_response else Gap.NO_OUTCOME
 
 
@@ -216,7 +217,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             f"{evidence.source} can bear the load.",
         )
     afterwards = f"{format_duration(evidence.deviations.waited_seconds)} after {name} was back"
-    if finding.cause.endswith(":stale"):
+    if finding.cause.endswith(f":{_STALE_CAUSE}"):
         readers = format_names([request_label(response.request) for response in evidence.deviations.wrong_responses])
         return Description(
             title=f"Stale cache in {name}: {finding.site.request}",

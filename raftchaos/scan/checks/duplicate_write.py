@@ -36,6 +36,7 @@ from raftchaos.scan.history.serializability.single_send import SingleSendRows
 from raftchaos.scan.history.writes import commit_points, is_job, is_outside_write, resource_of, surely_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.names import has_verb
 from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -240,7 +241,7 @@ def _comes_from_outbox(write: Call, comparison: EffectComparison, knowledge: Kno
         is_later = is_outside_write(write) and call_key(write) in later_keys
         marks = [call for call in profile.last_calls if is_later and call.started_at > profile.last_responded_at]
     if not write.is_message:
-        marks = [mark for mark in marks if mark.name.upper().startswith("DELETE") or resource_of(mark) in polled]
+        marks = [mark for mark in marks if has_verb(mark.name, "DELETE") or resource_of(mark) in polled]
     return comparison.has_mark_among(marks)
 
 

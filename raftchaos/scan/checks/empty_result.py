@@ -22,6 +22,7 @@ from raftchaos.scan.history.writes import surely_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.content import Content, StableContent
+from raftchaos.scan.model.names import method_of
 from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
 from raftchaos.scan.model.trials import Impact, Trial
@@ -59,7 +60,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield _RETURNS_NO_DATA
     else:
         yield from faults.lasting_failures(profile, call)
-        if has_body and call.is_regular and not call.name.startswith("HEAD "):
+        if has_body and call.is_regular and method_of(call.name) != "HEAD":
             yield _cut_reply(profile, call, _TRUNCATED_BYTES)
             yield _cut_reply(profile, call, 0)
 

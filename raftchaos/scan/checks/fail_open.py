@@ -32,6 +32,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, surely_writes
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.names import has_verb, method_of, object_of
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -99,10 +100,10 @@ def _overwrites_beside(later: Call, earlier: Call) -> bool:
 
     A PUT does that if it always goes to the same path. One to a new ID each time creates an object.
     """
-    if earlier.protocol is not CallProtocol.HTTP or not earlier.name.startswith(("PUT ", "POST ")):
+    if earlier.protocol is not CallProtocol.HTTP or method_of(earlier.name) not in ("PUT", "POST"):
         return False
-    method, _, path = later.name.partition(" ")
-    is_destructive = method == "DELETE" or (method == "PUT" and not path.endswith("*"))
+    method = method_of(later.name)
+    is_destructive = method == "DELETE" or (method == "PUT" and not object_of(later.name).endswith("*"))
     is_same_collection = _collection_of(later) == _collection_of(earlier)
     return later.id > earlier.id and later.name != earlier.name and is_destructive and is_same_collection
 
@@ -176,14 +177,14 @@ def _judge_unusual_writes(
     """Judge the updates and deletions that have followed a failed read, by comparing them with the known writes."""
     judgment = None
     for write in later_writes:
-        if not traits_of(write.protocol).is_database or not write.name.upper().startswith(("UPDATE", "DELETE")):
+        if not traits_of(write.protocol).is_database or not has_verb(write.name, "UPDATE", "DELETE"):
             continue
         namesakes = [known_write for known_write in profile.known_writes if known_write.key == call_key(write)]
         new_columns = write.updated_columns.difference(*(each.columns for each in namesakes))
         new_roles = {classifier.classify_column(table_of(write), column).role for column in new_columns}
         new_roles.discard(Role.BOOKKEEPING)
         # A statement such as `DELETE ... WHERE id NOT IN (...)` normally finds no row.
-        deletes_more = write.name.upper().startswith("DELETE") and bool(write.rows_changed)
+        deletes_more = has_verb(write.name, "DELETE") and bool(write.rows_changed)
         deletes_more = deletes_more and not any(known_write.has_changed_data for known_write in namesakes)
         if (namesakes and not new_roles and not deletes_more) or classifier.classify(write, profile).role.may_be_lost:
             continue

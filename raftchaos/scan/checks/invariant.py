@@ -61,7 +61,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     verification = history.verification
     if verification is None:
         return Gap.SERVICE_DOWN if knowledge.has_invariant else None
-    has_lost_reply = history.trial.has_fault("lose_reply", "blackhole")
+    has_lost_reply = history.trial.loses_reply
     trial = history.trial
     if not verification.after.is_good and later_damage.is_job_unfinished(history, profile, knowledge):
         return later_damage.STILL_QUEUED

@@ -46,6 +46,7 @@ from raftchaos.scan.history.serializability.comparison import Comparison, CopyCo
 from raftchaos.scan.history.serializability.runs import Run
 from raftchaos.scan.history.writes import is_lasting_write, resource_of
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.names import method_of
 from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.planning import pairs, repetitions
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -140,7 +141,7 @@ def _both_have_consumed(comparison: CopyComparison) -> bool:
     changes = [write.example.change for write in profile.effect]
     deletes = any(change is not None and change.operation is WriteOperation.DELETE for change in changes)
     has_pages = all(outcome.status == HTTPStatus.OK for outcome in comparison.run.outcomes)
-    return _has_two_winners(comparison) and deletes and has_pages and not profile.name.startswith("DELETE ")
+    return _has_two_winners(comparison) and deletes and has_pages and method_of(profile.name) != "DELETE"
 
 
 def _write_of_both_winners(comparison: CopyComparison) -> Call | None:

@@ -9,6 +9,8 @@ need.
 
 from __future__ import annotations
 
+from typing import Final
+
 from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness
 from raftchaos.scan.history.deployments import DeploymentEvent, ReadinessHistory, reports_ready
@@ -18,6 +20,8 @@ from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label
+
+_NEEDS_OPTIONAL_CAUSE: Final = "needs_optional"
 
 
 def judge(history: ReadinessHistory, settings: ScanSettings) -> Judgment:
@@ -29,7 +33,7 @@ def judge(history: ReadinessHistory, settings: ScanSettings) -> Judgment:
     if is_ready:
         return Weakness(harms.MISLEADING_RESPONSE, history, "stays_ready")
     # Requests that were not scanned may need the dependency.
-    return Weakness(harms.PASSING_ERROR, history, "needs_optional")
+    return Weakness(harms.PASSING_ERROR, history, _NEEDS_OPTIONAL_CAUSE)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
@@ -37,7 +41,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     name = dependency.name
     readiness = f"{request_label(finding.site.request)} {describe_outcome(history.readiness)}"
     request = f"{request_label(history.trial.request)} {describe_outcome(history.outcome)}"
-    if finding.cause == "needs_optional":
+    if finding.cause == _NEEDS_OPTIONAL_CAUSE:
         return Description(
             title=f"The health check fails without {name}, which is optional",
             text=f"With {name} down, {readiness}, although {request}, and no scanned request needs {name}.",

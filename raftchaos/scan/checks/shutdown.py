@@ -10,6 +10,7 @@ signal goes straight to the server, so make sure yourself that a wrapper such as
 from __future__ import annotations
 
 from http import HTTPStatus
+from typing import Final
 
 from raftchaos.reports.text import format_duration
 from raftchaos.scan.checks.framework.check import DeploymentCheck, Judgment, Weakness, on_development_server
@@ -18,6 +19,8 @@ from raftchaos.scan.model import harms
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_outcome, request_label
+
+_KEEPS_RUNNING_CAUSE: Final = "keeps_running"
 
 
 def judge(history: StopHistory, settings: ScanSettings) -> Judgment:
@@ -28,13 +31,13 @@ def judge(history: StopHistory, settings: ScanSettings) -> Judgment:
     if history.development_server:
         return on_development_server(history.development_server)
     if is_answered:
-        return Weakness(harms.SLOW, history, "keeps_running")
+        return Weakness(harms.SLOW, history, _KEEPS_RUNNING_CAUSE)
     return Weakness(harms.FAULT_AMPLIFIED, history, "request_fails")
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     history: StopHistory = finding.evidence
-    if finding.cause == "keeps_running":
+    if finding.cause == _KEEPS_RUNNING_CAUSE:
         return Description(
             title=f"The service does not end after {history.signal}",
             text=f"It was still running {format_duration(history.grace_seconds)} after the signal, and was killed.",

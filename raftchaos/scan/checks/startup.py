@@ -24,6 +24,7 @@ from raftchaos.scan.planning.deployments import SWEEP_FACTOR
 from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 from raftchaos.scan.wording.sentences import describe_deviations, describe_exit
 
+_NEEDS_OPTIONAL_CAUSE: Final = "needs_optional"
 _CAUSES: Final = {CallOrigin.CONNECTION: "never_connects", CallOrigin.REQUEST: "work_skipped"}
 _TITLES: Final = {
     "never_connects": "No connection to {} after a start without it",
@@ -40,14 +41,14 @@ def judge(history: StartHistory, settings: ScanSettings) -> Judgment:
         return Weakness(harm_of(deviations), history, cause, SWEEP_FACTOR * settings.recovery_seconds)
     if not history.came_up and history.trial.criticality is Criticality.OPTIONAL:
         # Requests that were not scanned may need the dependency.
-        return Weakness(harms.PASSING_ERROR, history, "needs_optional", settings.recovery_seconds)
+        return Weakness(harms.PASSING_ERROR, history, _NEEDS_OPTIONAL_CAUSE, settings.recovery_seconds)
     return None
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
     history: StartHistory = finding.evidence
     name = dependency.name
-    if finding.cause == "needs_optional":
+    if finding.cause == _NEEDS_OPTIONAL_CAUSE:
         symptom = f"did not come up within {format_duration(history.outage_seconds)}"
         if history.exit_code is not None:
             symptom = describe_exit(history.exit_code)

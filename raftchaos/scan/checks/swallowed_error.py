@@ -62,6 +62,7 @@ from raftchaos.scan.history.writes import (
 )
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.names import has_verb
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -271,14 +272,14 @@ def _lacks_purpose(comparison: EffectComparison, knowledge: Knowledge) -> bool:
 
 
 def _always_adds_row(write: Call) -> bool:
-    is_insert = traits_of(write.protocol).is_database and write.name.upper().startswith("INSERT")
+    is_insert = traits_of(write.protocol).is_database and has_verb(write.name, "INSERT")
     return is_insert and write.is_idempotent is False and not any(change.is_conditional for change in write.changes)
 
 
 def _skipped_outside_writes(comparison: EffectComparison) -> list[Call]:
     """Return the outside writes that were not even tried, unless a row was marked as failed, or not marked as done."""
     history = comparison.history
-    marks = [write for write in comparison.later_writes if write.name.upper().startswith("UPDATE")]
+    marks = [write for write in comparison.later_writes if has_verb(write.name, "UPDATE")]
     marks += (write.example for write in comparison.missing)
     if comparison.profile.is_batch_job or comparison.has_mark_among(marks):
         return []

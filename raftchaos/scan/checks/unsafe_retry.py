@@ -55,6 +55,7 @@ from raftchaos.scan.history.totals import Measure, TotalEffect
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.names import has_verb
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.data_writes import writes_of_data
@@ -182,7 +183,7 @@ def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
 def judge_crash(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
     """Judge the retry that has followed a crash, unless the start in between has changed the data."""
     history = comparison.history
-    if any(call.name.upper().startswith(_ERASING_COMMANDS) for call in history.trace):
+    if any(has_verb(call.name, *_ERASING_COMMANDS) for call in history.trace):
         return RESETS_DATA
     judgment = judge_retry(comparison, knowledge)
     if not isinstance(judgment, Weakness):

@@ -14,6 +14,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.procedures import SendPattern
 from raftchaos.scan.model.profiles import RequestProfile, call_key
+from raftchaos.scan.model.trace import fault_type_in
 from raftchaos.scan.model.transactions import returns_data, split_transactions
 from raftchaos.scan.results.finding_details import EventKind, TimelineEvent
 
@@ -157,7 +158,7 @@ def call_event(call: Call, sent_at: float) -> TimelineEvent:
     """Return a call with its fault and its result."""
     fault = ""
     if call.fault_ids:
-        fault_type = call.fault_ids[0].rpartition("-")[0]
+        fault_type = fault_type_in(call.fault_ids[0])
         fault = "error reply" if call.outcome is CallOutcome.ERROR else _FAULT_LABELS.get(fault_type, "changed reply")
         if fault_type == "blackhole" and call.outcome is CallOutcome.ANSWERED:
             fault = "late reply"

@@ -26,6 +26,7 @@ from raftchaos.scan.history.sequences import (
     numbers_in,
     updates_before_inserts,
 )
+from raftchaos.scan.model.names import has_verb, method_of, object_of
 from raftchaos.scan.model.profiles import Background, CallKey, ColumnKey, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import Basis, Classification, Role, TableOverrides
@@ -67,7 +68,7 @@ def words_of(name: str) -> list[str]:
 
 def is_query(name: str) -> bool:
     """Return whether the last segment of a path, as in `POST /products/_search`, suggests that nothing is stored."""
-    return name.startswith("POST ") and _QUERY_WORDS.search(" ".join(words_of(name.rpartition("/")[2]))) is not None
+    return method_of(name) == "POST" and _QUERY_WORDS.search(" ".join(words_of(name.rpartition("/")[2]))) is not None
 
 
 def names_state(column: str) -> bool:
@@ -101,7 +102,7 @@ def _is_cache_entry(write: Call) -> bool:
 
 def table_of(call: Call) -> str:
     """Return the table of a call, or what stands for one: the first word of a Redis key, or a path."""
-    return call.name.partition(" ")[2] if call.change is None else call.change.table
+    return object_of(call.name) if call.change is None else call.change.table
 
 
 def tables_written_by(call: Call) -> tuple[str, ...]:
@@ -114,7 +115,7 @@ def tables_used_by(calls: Iterable[Call]) -> frozenset[str]:
     tables: set[str] = set()
     for call in (call for call in calls if traits_of(call.protocol).is_database):
         tables.update(call.tables_read, (change.table for change in call.changes if change.updated_columns))
-        if call.kind is CallKind.READ or call.name.upper().startswith("UPDATE"):
+        if call.kind is CallKind.READ or has_verb(call.name, "UPDATE"):
             tables.add(table_of(call))
     return frozenset(tables)
 
@@ -279,4 +280,4 @@ class Classifier:
 
     def may_be_essential(self, name: str) -> bool:
         """Return whether a write of which only the name is known seems to be neither a query nor bookkeeping."""
-        return not is_query(name) and not self.classify_table(name.partition(" ")[2]).role.may_be_lost
+        return not is_query(name) and not self.classify_table(object_of(name)).role.may_be_lost

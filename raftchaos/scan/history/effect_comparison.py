@@ -18,6 +18,7 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProto
 from raftchaos.scan.history.effects import Effects, count_calls, values_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import is_job, is_outside_write, resource_of, stored_writes
+from raftchaos.scan.model.names import has_verb
 from raftchaos.scan.model.profiles import SETUP_KINDS, CallKey, RequestProfile, UsualWrite, call_key
 from raftchaos.scan.model.protocols import traits_of
 
@@ -232,7 +233,7 @@ def _has_same_key(write: Call, repeat: Call) -> bool | None:
 
 
 def _is_mark(call: Call) -> bool:
-    return traits_of(call.protocol).is_database and call.name.upper().startswith(("UPDATE", "DELETE"))
+    return traits_of(call.protocol).is_database and has_verb(call.name, "UPDATE", "DELETE")
 
 
 def _adds_to(write: Call, other: Call) -> bool:

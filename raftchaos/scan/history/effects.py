@@ -161,7 +161,7 @@ def _is_committed(transaction: Transaction, history: History, selected: Mapping[
     if commit.outcome is CallOutcome.ANSWERED:
         return True
     selected_ids = selected.get(commit.connection, ())
-    if trial.has_fault("lose_reply", "blackhole") and commit.id in selected_ids:
+    if trial.loses_reply and commit.id in selected_ids:
         return True
     is_behind_reset = bool(selected_ids) and selected_ids[0] <= commit.id
     # An outage begins before the send, so a commit that it affects has never reached the server.

@@ -23,6 +23,7 @@ from raftchaos.common.records.record import Count, Finite, Record, Text, Texts
 from raftchaos.proxy.results.calls import Assignment, Call, CallProtocol, ValueKind
 from raftchaos.scan.history.classifier import Classifier, is_query, tables_used_by, tables_written_by
 from raftchaos.scan.history.writes import is_job
+from raftchaos.scan.model.names import has_verb
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import Background, CallKey, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -278,7 +279,7 @@ class StateComparison:
         """The tables in which the job has not updated or deleted what it normally does."""
         actual_keys = {change.key for change in self.actual.changes}
         unchanged_rows = (change for change in self.usual.changes if change.is_row and change.key not in actual_keys)
-        writes = (write for write in self.missing_writes if not write.name.upper().startswith("INSERT"))
+        writes = (write for write in self.missing_writes if not has_verb(write.name, "INSERT"))
         return _tables_written_by(writes).union(change.source for change in unchanged_rows if not change.is_in_new_row)
 
     @property

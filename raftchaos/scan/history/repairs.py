@@ -25,6 +25,7 @@ from raftchaos.scan.history.effects import Effects, count_calls, values_of
 from raftchaos.scan.history.requests import History, Repair, Response
 from raftchaos.scan.history.totals import Measure, TotalEffect
 from raftchaos.scan.history.writes import is_deletion, stored_writes
+from raftchaos.scan.model.names import method_of
 from raftchaos.scan.model.profiles import Background, CallKey, RequestProfile, UsualWrite, call_key, route_of_step
 
 TrialResult = tuple[bytes, frozenset[tuple[CallKey, int]]]
@@ -91,7 +92,7 @@ def _unusual_writes(later: LaterSteps, profiles: Mapping[str, RequestProfile], b
     writes = []
     for response in later.responses:
         step = profiles.get(response.request)
-        is_read = response.request.startswith("GET ") if step is None else not step.writes
+        is_read = method_of(response.request) == "GET" if step is None else not step.writes
         if route_of_step(response.request) in own_routes or (step is None and not is_read):
             continue
         if step is not None:

@@ -16,6 +16,7 @@ from raftchaos.common.records.record import Record, Text
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, Change, ValueKind, WriteOperation
 from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.writes import is_script
+from raftchaos.scan.model.names import object_of
 from raftchaos.scan.model.protocols import traits_of
 
 _ROW_SIGNS: Final = {WriteOperation.INSERT: 1, WriteOperation.DELETE: -1}
@@ -97,7 +98,7 @@ class TotalEffect:
                 self._add_outside_write(write, Measure.CALLS)
             elif write.kind is CallKind.WRITE and traits_of(write.protocol).is_database:
                 self.has_unreadable_write = True
-                self.uncountable.add(Quantity(Measure.ROWS, write.proxy, write.name.partition(" ")[2]))
+                self.uncountable.add(Quantity(Measure.ROWS, write.proxy, object_of(write.name)))
 
     def values(self, column: Quantity) -> list[WrittenValue]:
         """Return the values that a column was set to, or the amounts by which a counter was changed, in order."""

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol, WriteOperation
 from raftchaos.scan.history.classifier import is_query
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
+from raftchaos.scan.model.names import has_verb, object_of
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.transactions import Transaction, may_write, split_transactions
@@ -19,7 +20,7 @@ NOT_A_WRITE: Final = NotApplicable("not_a_write", "the call stores nothing")
 
 def is_script(call: Call) -> bool:
     """Return whether a call runs a script or a function in Redis."""
-    return call.protocol is CallProtocol.REDIS and call.name.upper().startswith(("EVAL", "FCALL"))
+    return call.protocol is CallProtocol.REDIS and has_verb(call.name, "EVAL", "FCALL")
 
 
 def is_job(call: Call) -> bool:
@@ -49,7 +50,7 @@ def may_manage_queue(call: Call) -> bool:
 
 def resource_of(call: Call) -> tuple[str, str]:
     """Return the dependency of a call, and its table or path. That is empty if the name has none, as in Redis."""
-    return (call.proxy, call.name.partition(" ")[2])
+    return (call.proxy, object_of(call.name))
 
 
 def surely_writes(call: Call, profile: RequestProfile) -> bool:

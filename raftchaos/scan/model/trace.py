@@ -36,6 +36,16 @@ class TrialFault(Record, frozen=True):
     """Whether the fault affects only the connections that are open at its injection."""
 
 
+def fault_id(fault_type: str, number: int) -> str:
+    """Return the ID of an injected fault. It includes the type, since a call keeps only the IDs of its faults."""
+    return f"{fault_type}-{number}"
+
+
+def fault_type_in(identifier: str) -> str:
+    """Return the type from which `fault_id` has made an ID."""
+    return identifier.rpartition("-")[0]
+
+
 class Trace(Record, frozen=True):
     """The traffic that the proxies of a scan have seen since the previous exchange."""
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.scan.model.names import method_of
 
 DATA_KINDS: Final = frozenset({CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN})
 """The kinds of call that may read or write data, and that are not meant to wait."""
@@ -24,7 +25,7 @@ def may_write(call: Call) -> bool:
 
 def returns_data(call: Call) -> bool:
     """Return whether a call reads. That includes a SELECT which may also write, because it calls a function."""
-    return call.kind is CallKind.READ or (call.kind is CallKind.UNKNOWN and call.name.startswith("SELECT "))
+    return call.kind is CallKind.READ or (call.kind is CallKind.UNKNOWN and method_of(call.name) == "SELECT")
 
 
 @dataclass(eq=False)

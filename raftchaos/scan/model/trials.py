@@ -205,6 +205,11 @@ class Trial:
         """Whether the fault begins only after the request has had its response."""
         return self.traits.sends is SendPattern.BEFORE_FAULT
 
+    @property
+    def loses_reply(self) -> bool:
+        """Whether a fault lets the server carry out a call, and keeps the reply from the service."""
+        return self.has_fault("lose_reply", "blackhole")
+
     def has_fault(self, *fault_types: str) -> bool:
         return any(fault.type in fault_types for fault in self.faults)
 

@@ -15,6 +15,7 @@ from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.history.later_state import is_essential
 from raftchaos.scan.history.writes import is_job
 from raftchaos.scan.model.cases import Site
+from raftchaos.scan.model.names import method_of
 from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import CallKey, JobCall, NextStep, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -105,7 +106,7 @@ def _fullest_step(flow: str | None, knowledge: Knowledge) -> RequestProfile | No
     steps = [profile for profile in knowledge.working_profiles if profile.flow == flow and _precedes_step(profile)]
     return max(
         reversed(steps),
-        key=lambda step: (not step.name.startswith("DELETE "), step.next_step is NextStep.READ),
+        key=lambda step: (method_of(step.name) != "DELETE", step.next_step is NextStep.READ),
         default=None,
     )
 

@@ -14,7 +14,13 @@ from raftchaos.proxy.calls.destinations import destination_digest
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ProxyClient
 from raftchaos.scan.evidence.timeline import Milestone, timeline
 from raftchaos.scan.history.later_work import ExpectedWork
-from raftchaos.scan.model.trace import MAX_SOUGHT_VALUE_LENGTH, MAX_SOUGHT_VALUES, MIN_SOUGHT_VALUE_LENGTH, TrialFault
+from raftchaos.scan.model.trace import (
+    MAX_SOUGHT_VALUE_LENGTH,
+    MAX_SOUGHT_VALUES,
+    MIN_SOUGHT_VALUE_LENGTH,
+    TrialFault,
+    fault_id,
+)
 from raftchaos.scan.planning.background import BackgroundLog
 from raftchaos.scan.planning.destinations import OWN_ADDRESS
 from raftchaos.scan.proxies.addresses import AddressLog
@@ -93,7 +99,7 @@ class Tracer:
         Raises:
             UsageError, FaultRefused: The proxies cannot inject one of them. The caller must revert the others.
         """
-        injected = [replace(fault, id=f"{fault.type}-{next(self._fault_numbers)}") for fault in faults]
+        injected = [replace(fault, id=fault_id(fault.type, next(self._fault_numbers))) for fault in faults]
         self._faults += injected
         await self.refresh()
         return injected

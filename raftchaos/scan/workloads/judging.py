@@ -17,6 +17,7 @@ from raftchaos.scan.history.faulted_calls import position_of_fault
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import Exemption, NotApplicable, NotTested, Site
+from raftchaos.scan.model.names import object_of
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.settings import WorkerSettings
 from raftchaos.scan.model.transactions import may_write
@@ -115,7 +116,7 @@ def judge_worker(check: JobCheck, history: WorkerTrialResult, settings: WorkerSe
     tables = []
     if (write := history.failed_write) is not None:
         classifier = Classifier(settings.tables, frozenset(write.used_tables))
-        names = (name.partition(" ")[2] for name in write.normal_writes)
+        names = (object_of(name) for name in write.normal_writes)
         tables = [(name, classifier.classify_table(name)) for name in names if not name.startswith("/")]
     return with_guess(
         check.judge(history, settings),

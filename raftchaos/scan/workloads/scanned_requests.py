@@ -33,9 +33,9 @@ def scanned_requests(knowledge: Knowledge, dependencies: Iterable[str]) -> tuple
 def _leftover(request: str, knowledge: Knowledge) -> Leftover | None:
     trials = [past for past in knowledge.past_of_request(request) if past.left_behind]
     # A write that is stored although it seems to fail makes a confusing example.
-    trials.sort(key=lambda past: past.trial.has_fault("lose_reply", "blackhole") or bool(past.trial.only_for))
+    trials.sort(key=lambda past: past.trial.loses_reply or bool(past.trial.only_for))
     largest = max(trials, key=lambda past: len(past.left_behind), default=None)
     if largest is None:
         return None
-    is_reply_lost = largest.trial.has_fault("lose_reply", "blackhole")
+    is_reply_lost = largest.trial.loses_reply
     return Leftover(largest.trial.site, tuple(dict.fromkeys(largest.left_behind)), is_reply_lost)

@@ -14,6 +14,7 @@ from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.proxy.protocols.http_calls import http_call_name
 from raftchaos.scan.inputs.declared_requests import public_query
 from raftchaos.scan.inputs.remote_calls import remote_call
+from raftchaos.scan.model.names import object_of
 
 _ANY_VALUE: Final = "*"
 
@@ -32,7 +33,7 @@ class RequestPattern(NamedTuple):
     @classmethod
     def of(cls, request: SequenceRequest) -> RequestPattern:
         """Return the pattern of a request, as far as a single one shows it."""
-        path = http_call_name(request.method, request.path.partition("?")[0]).partition(" ")[2]
+        path = object_of(http_call_name(request.method, request.path.partition("?")[0]))
         call = remote_call(request)
         return cls(
             request.method,
