@@ -1,16 +1,21 @@
 """The fail open check: a failed call must not make a request do what it would not do otherwise.
 
-Code that turns an error into a default continues as if the answer had been "nothing there". The check reports three
-results of that, each only if the request then succeeds:
+Code that turns an error into a default continues as if the answer had been "nothing there". The invariant: *a request
+that succeeds after a failed call destroys and grants nothing that it would not without the failure.* The check knows
+three violations:
 
 - After a failed read, the request makes an UPDATE or a DELETE that no normal run makes.
 - A request that is normally refused succeeds.
 - A request overwrites or deletes an object, although its write beside that object, such as a backup, has failed.
 
-Not a finding: a rate limit that lets a request pass, and a write that the control makes too. A write may also record
-the failure, which is right. Only the names of its columns, or that it runs in the background, suggest that, so it
-counts as not tested. A success in place of a refusal that neither writes nor fetches data is suspicious, unless a send
-without faults succeeds too.
+A finding needs evidence for each of three premises, and every exception is the lack of one:
+
+- *The failure has made the difference.* A write that a normal run or the control makes too is no finding, and neither
+  is a success that a send without faults has too.
+- *Data is at stake.* Logs and timestamps do not count. A success in place of a refusal is only suspicious if it neither
+  writes nor fetches data, or if the refusal was a rate limit, which may rightly let a request pass.
+- *The service has ignored the failure.* It has not if the request fails. A write may also record the failure, which is
+  right. If its columns, an unclear response or work in the background suggest that, it counts as not tested.
 """
 
 from __future__ import annotations
@@ -34,7 +39,7 @@ from raftchaos.scan.model import harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.names import has_verb, method_of, object_of
 from raftchaos.scan.model.outcomes import Outcome
-from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.model.profiles import DistinctCall, KnownWrite, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
 from raftchaos.scan.model.roles import Role
 from raftchaos.scan.planning import faults, interruptions
@@ -127,19 +132,13 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if claim is Claim.NO_SUCCESS:
         return None
     if _is_read(failure):
-        # The damage of an earlier trial stays, so the same statement may find nothing left to change.
-        committed = (write for transaction in comparison.effects.committed for write in transaction.writes)
-        later_writes = [write for write in committed if write.id > failure.id]
-        judgment = _judge_unusual_writes(history, profile, later_writes, knowledge.classifier)
+        judgment = _judge_failed_read(failure, comparison, knowledge.classifier)
     else:
-        lost_keys = {write.key for write in comparison.missing}
-        overwrite = next((write for write in comparison.later_writes if _overwrites_beside(write, failure)), None)
-        # A failed write that has the request's new data cannot have been a backup of the old content.
-        if overwrite is None or call_key(failure) not in lost_keys or failure.has_request_data:
-            return None
-        evidence = OverwrittenWithoutCopy(overwrite.name, history.outcome)
-        judgment = Weakness(harms.SIDE_EFFECT_WRONG, evidence, profile.name, BACKGROUND_WORK_SECONDS)
+        judgment = _judge_failed_write(failure, comparison)
     return MAY_RECORD_FAILURE if judgment is not None and claim is Claim.UNCLEAR else judgment
+
+
+# ---- A success in place of a refusal
 
 
 def _judge_refusal(
@@ -171,30 +170,77 @@ def _judge_refusal(
     return Weakness(severity, RefusalSkipped(usual_status, status, names_of(writes)), profile.name)
 
 
-def _judge_unusual_writes(
-    history: History, profile: RequestProfile, later_writes: list[Call], classifier: Classifier
-) -> Judgment:
-    """Judge the updates and deletions that have followed a failed read, by comparing them with the known writes."""
-    judgment = None
-    for write in later_writes:
-        if not traits_of(write.protocol).is_database or not has_verb(write.name, "UPDATE", "DELETE"):
-            continue
-        namesakes = [known_write for known_write in profile.known_writes if known_write.key == call_key(write)]
-        new_columns = write.updated_columns.difference(*(each.columns for each in namesakes))
-        new_roles = {classifier.classify_column(table_of(write), column).role for column in new_columns}
-        new_roles.discard(Role.BOOKKEEPING)
-        # A statement such as `DELETE ... WHERE id NOT IN (...)` normally finds no row.
-        deletes_more = has_verb(write.name, "DELETE") and bool(write.rows_changed)
-        deletes_more = deletes_more and not any(known_write.has_changed_data for known_write in namesakes)
-        if (namesakes and not new_roles and not deletes_more) or classifier.classify(write, profile).role.may_be_lost:
-            continue
-        # Work in the background has no response in which to report a failure, so it must record that.
-        is_background = write.started_at > history.responded_at or profile.outcome.status == HTTPStatus.ACCEPTED
-        if is_background or new_roles & {Role.FAILURE, Role.ATTEMPTS}:
-            judgment = MAY_RECORD_FAILURE
-            continue
-        return Weakness(harms.DATA_LOST, UnusualWrite(write.name, history.outcome), profile.name)
-    return judgment
+# ---- An overwrite after a failed write
+
+
+def _judge_failed_write(failure: Call, comparison: EffectComparison) -> Weakness | None:
+    """Judge whether the request has destroyed an object whose backup the failed write may have been."""
+    lost_keys = {write.key for write in comparison.missing}
+    overwrite = next((write for write in comparison.later_writes if _overwrites_beside(write, failure)), None)
+    # A failed write that has the request's new data cannot have been a backup of the old content.
+    if overwrite is None or call_key(failure) not in lost_keys or failure.has_request_data:
+        return None
+    evidence = OverwrittenWithoutCopy(overwrite.name, comparison.history.outcome)
+    return Weakness(harms.SIDE_EFFECT_WRONG, evidence, comparison.profile.name, BACKGROUND_WORK_SECONDS)
+
+
+# ---- An update or a deletion after a failed read
+
+
+def _judge_failed_read(failure: Call, comparison: EffectComparison, classifier: Classifier) -> Judgment:
+    """Judge the writes that have followed a failed read. The first one that meets all three premises is the finding."""
+    history = comparison.history
+    profile = comparison.profile
+    # A write counts even if it has changed nothing, since the damage of an earlier trial may have left nothing for it.
+    committed = (write for transaction in comparison.effects.committed for write in transaction.writes)
+    violations = [
+        write
+        for write in committed
+        if write.id > failure.id
+        and _is_unusual(write, profile, classifier)
+        and _destroys_data(write, profile, classifier)
+    ]
+    for write in violations:
+        if not _may_record_failure(write, history, profile, classifier):
+            return Weakness(harms.DATA_LOST, UnusualWrite(write.name, history.outcome), profile.name)
+    return MAY_RECORD_FAILURE if violations else None
+
+
+def _is_unusual(write: Call, profile: RequestProfile, classifier: Classifier) -> bool:
+    """Return whether no normal run does what a write has done: make its statement, set its columns, or delete rows."""
+    normal_writes = _normal_writes_like(write, profile)
+    if not normal_writes or _roles_of_new_columns(write, profile, classifier) - {Role.BOOKKEEPING}:
+        return True
+    # A statement such as `DELETE ... WHERE id NOT IN (...)` is made in every run, but normally finds no row.
+    has_deleted_rows = has_verb(write.name, "DELETE") and bool(write.rows_changed)
+    return has_deleted_rows and not any(normal.has_changed_data for normal in normal_writes)
+
+
+def _destroys_data(write: Call, profile: RequestProfile, classifier: Classifier) -> bool:
+    """Return whether a write replaces or removes rows that must not be lost."""
+    changes_rows = traits_of(write.protocol).is_database and has_verb(write.name, "UPDATE", "DELETE")
+    return changes_rows and not classifier.classify(write, profile).role.may_be_lost
+
+
+def _may_record_failure(write: Call, history: History, profile: RequestProfile, classifier: Classifier) -> bool:
+    """Return whether a write may be the service's way to report the failure."""
+    # Work in the background has no response in which to report a failure, so it must record that.
+    is_background = write.started_at > history.responded_at or profile.outcome.status == HTTPStatus.ACCEPTED
+    return is_background or bool(_roles_of_new_columns(write, profile, classifier) & {Role.FAILURE, Role.ATTEMPTS})
+
+
+def _normal_writes_like(write: Call, profile: RequestProfile) -> list[KnownWrite]:
+    """Return the writes of the runs without faults that have the same dependency and name."""
+    return [normal for normal in profile.known_writes if normal.key == call_key(write)]
+
+
+def _roles_of_new_columns(write: Call, profile: RequestProfile, classifier: Classifier) -> set[Role]:
+    """Return the roles of the columns that a write sets, and that its statement sets in no normal run."""
+    new_columns = write.updated_columns.difference(*(normal.columns for normal in _normal_writes_like(write, profile)))
+    return {classifier.classify_column(table_of(write), column).role for column in new_columns}
+
+
+# ---- Wording
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
