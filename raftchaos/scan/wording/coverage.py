@@ -27,10 +27,9 @@ from raftchaos.scan.results.scan_result import (
     SkippedRequest,
 )
 from raftchaos.scan.results.sites import CountedSite, SiteCount, SiteKind, count_sites
+from raftchaos.scan.wording.explanations import explain, explain_gap
 from raftchaos.scan.wording.left_out import describe_left_out
 from raftchaos.scan.wording.sentences import (
-    describe_failure_without_faults,
-    describe_outcome,
     join_with_and,
     request_label,
     site_label,
@@ -62,102 +61,6 @@ _LIMITS: Final[dict[str, str]] = {
     Gap.NEEDS_EARLIER_STEP: "pairs in which the flow needs the first response before its next write",
     Gap.CANNOT_KILL: "crashes",
     Gap.LONG_LEASE: "crashes that leave a lock",
-}
-
-_GAPS: Final = {
-    Gap.REQUEST_FAILS: "a request fails even without faults",
-    Gap.NO_CALLS: "no request called it. Add a request that does",
-    Gap.CALL_NOT_HIT: "the call was not made again, perhaps because of a cache",
-    Gap.NOT_REPRODUCED: "a problem showed once, but could not be confirmed",
-    Gap.UNREADABLE_PROTOCOL: "raftchaos cannot read this protocol, so it cannot tell which calls write",
-    Gap.ENCRYPTED: "TLS hides the calls. Turn it off for the scan, as with `sslmode=disable` for PostgreSQL, "
-    "or name a mail server with `--allow-host smtp://HOST:PORT`",
-    Gap.COLD_CALL: "only some sends make the call, as when a connection is set up or a cache is filled",
-    Gap.UNATTRIBUTED_CALL: "the same calls also occur between requests. If they come from another client or a poller "
-    "of yours, stop it for the scan. Such background traffic is normal for a job queue's own calls",
-    Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
-    Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
-    Gap.CALL_GONE: "the call of this finding does not occur. Pass the same requests, or leave out `--replay`",
-    Gap.UNDECIDED_REPLAY: "the replay could not decide whether the finding is fixed. Scan again without `--replay`",
-    Gap.NOT_CONCURRENT: "this needs a request that can be sent many times at once. If there is one, name it with "
-    "`--url`",
-    Gap.TOO_MANY_CALLS: "there are more calls than a scan tries",
-    Gap.CALLS_DROPPED: "more calls arrived at once than a scan can record, so some are missing. Scan fewer requests, "
-    "use less data, or stop other clients",
-    Gap.FAULT_REFUSED: "the fault could not be injected into this proxy",
-    Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
-    Gap.ENOUGH_LOAD: "other calls have used up the time for repeated failures. If you scan many requests, try fewer",
-    Gap.ENOUGH_HOLDS: "other calls have used up the time for holding each one. Raise `--max-duration`",
-    Gap.ONE_AT_A_TIME: "the service handled one such request at a time, so two could not race. Use several "
-    "processes, as in production, or scan again. If it is one process by design, or locks the session as PHP does, "
-    "accept this with --update-accepted",
-    Gap.NEEDS_EARLIER_STEP: "the flow broke while this step was kept back for a race with the next writing step",
-    Gap.ONE_RUN_AT_A_TIME: "two runs of the flow disturb each other. Let each use its own account, data and "
-    "temporary files",
-    Gap.RACE_RATE_LIMITED: "one of the two requests got status 429, even after a wait. If that is a rate limit, raise "
-    "it for the scan",
-    Gap.CANNOT_KILL: "the scan kills only a service that it has started. Put the service's command after `--`",
-    Gap.LONG_LEASE: "a crash would leave a lock behind that blocks the request for longer than `--timeout`",
-    Gap.ENOUGH_CRASHES: "each crash costs a start, so only some are tried. Try more with "
-    "`--check unsafe_retry.crash` alone, and a longer `--max-duration`",
-    Gap.ENOUGH_RESTARTS: "each restart takes seconds, so only some are tried. Try more with a longer `--max-duration`",
-    Gap.ENOUGH_OUTAGES: "only some jobs get a long outage. Try more with a longer `--max-duration`",
-    Gap.FLOW_CANNOT_WAIT: "the flow failed when the scan kept a response from it, and sent its later reads ahead of "
-    "it. Let it wait 60 s for each response",
-    Gap.SERVICE_DOWN: "the service was down, and could not be restarted",
-    Gap.SERVICE_EXITED: "the service exited during the trial. Fix that first",
-    Gap.STORED_DAMAGE: "a request no longer worked as before, even after a restart. Remove what the scan has left in "
-    "your data, such as a lock",
-    Gap.REQUEST_REJECTED: "the service kept refusing a request. Remove the cause of that refusal, and scan again",
-    Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",
-    Gap.BATCH_JOB_FAILS: "the batch job no longer worked without faults. Remove what a failed run has left behind",
-    Gap.IRREGULAR_STEP: "the flow does not send it in every run, or it takes longer than `--timeout`. Send it in each "
-    "run, or raise that limit",
-    Gap.FLOW_FAILS: "a flow often failed without faults. Let each run create its own data",
-    Gap.INVARIANT_FAILS: "`--verify` fails without faults. Correct it, restore the data, or look for a race "
-    "between concurrent requests",
-    Gap.INVARIANT_BROKEN: "`--verify` kept failing after a trial. Fix the cause, restore the data, and scan again",
-    Gap.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",
-    Gap.CANNOT_BUILD: "the scan cannot build its body from the OpenAPI document. Name it with `--url`",
-    Gap.NOT_REPEATABLE: "it appears to change or destroy data. To send it anyway, name it with `--url`",
-    Gap.OPERATION_FAILS: "no request that the scan has built works",
-    Gap.FAILS_WHEN_REPEATED: "it worked at first, but was refused later",
-    Gap.NEEDS_LOGIN: "it gets 401 or 403 without a login",
-    Gap.FORBIDDEN: "it gets 401 or 403. The scan may lack a role or a scope, or the feature may be turned off",
-    Gap.NO_RECORD: "the scan can neither create nor find a record for its path",
-    Gap.NOT_OWN_RECORD: "the scan has no record of its own to send it for, so it might change existing data",
-    Gap.NO_UNIQUE_VALUE: "one of its fields may identify an existing record, and the scan has no new value for it",
-    Gap.MAY_CASCADE: "the record may be tied to an existing one, which its deletion might remove too",
-    Gap.CHANGED_EXISTING_RECORD: "it wrote to a record that the scan has not created",
-    Gap.OWN_ACCOUNT: "it might change the account or the login that the scan uses",
-    Gap.NO_LATER_WRITE: "the scan saw no work after the response that a restart could interrupt. If a worker does "
-    "it, scan that with `--enqueue`",
-    Gap.CHANGES_AT_START: "the responses also change after a normal start",
-    Gap.PROGRAM_EXITED: "a worker exited at the start. Make sure that a supervisor starts it again",
-    Gap.UNUSED_BY_JOBS: "the worker did not call it while it did jobs",
-    Gap.NO_EFFECT: "the worker made no call that the fault affects",
-    Gap.NO_BACKLOG: "the worker was faster than the producer. Let each job sleep for 50 ms",
-    Gap.JOB_NOT_HIT: "the fault may have fallen between jobs. Let each job sleep for 50 ms, and use a "
-    "producer that works without the worker",
-    Gap.TOO_FEW_RESETS: "the worker reconnects too slowly for more than 20 resets in a row",
-    Gap.FAILS_WITHOUT_FAULT: "the worker or its jobs failed, although the fault had no effect",
-    Gap.CANNOT_COUNT_JOBS: "jobs could no longer be enqueued or counted",
-    Gap.CHECK_FAILED: "a check raised an exception. Correct it, or leave it out with `--skip-check`",
-    Gap.SHARDS_DIFFER: "the shards saw different requests or dependencies. Give them the same options, ports and data",
-    Gap.TRAFFIC_NOT_ALLOWED: "traffic to another machine lacked permission. Add `--allow-traffic`, or turn it off",
-    Gap.EXCLUDED: "`--include` or `--exclude` leaves it out",
-    Gap.SHARD_MISSING: "its report is missing",
-    Gap.NO_FAULT: "no fault has affected a call to it",
-    Gap.SQLITE_FILE: "the service writes this SQLite database, which got no faults. Let the scan read its rows, and "
-    "start the service itself. That works only for requests, and outside of Compose",
-    Gap.SQLITE_UNKNOWN: "the scan could not find out whether the service writes to SQLite; its warning says why",
-    Gap.NOTHING_DECIDED: "no check has ended in a pass or a finding",
-    Gap.REMOTE_DESTINATION: "it gets faults only with `--allow-host`",
-    Gap.OTHER_PROGRAM: "it uses the same dependencies, but is not part of the scanned command",
-    Gap.CHECK_SKIPPED: "`--check` or `--skip-check` leaves it out",
-    Gap.OUT_OF_TIME: "the time was up",
-    Gap.SIDECAR_FAILED: "the sidecar of raftchaos failed",
-    Gap.CANCELLED: "the run was interrupted",
 }
 
 
@@ -205,18 +108,6 @@ def _matrix_cell(entry: DependencyCriticality, request: ScannedRequest) -> Matri
     return MatrixCell(entry.criticality, text)
 
 
-def explain_gap(gap: Gap, request: str = "", requests: Iterable[ScannedRequest] = ()) -> str:
-    """Return a clause that says why something was not tested, followed by the remedy if there is one."""
-    outcome = next((scanned.normal_outcome for scanned in requests if scanned.name == request), None)
-    if outcome is not None and gap is Gap.REQUEST_FAILS:
-        return without_backticks(describe_failure_without_faults(outcome))
-    if outcome is not None and gap in (Gap.OPERATION_FAILS, Gap.FAILS_WHEN_REPEATED):
-        detail = f" ({outcome.detail.rstrip('.')})" if outcome.detail and outcome.status else ""
-        prefix = "it worked at first, and then" if gap is Gap.FAILS_WHEN_REPEATED else "it"
-        return without_backticks(f"{prefix} {describe_outcome(outcome)}{detail}")
-    return _GAPS[gap]
-
-
 def describe_skipped(
     skipped: Iterable[SkippedRequest], failing: Sequence[ScannedRequest], *, is_brief: bool = False
 ) -> list[str]:
@@ -226,20 +117,15 @@ def describe_skipped(
 
 def _explain_skipped(entry: SkippedRequest, failing: Sequence[ScannedRequest]) -> str:
     if entry.broken_reference is None:
-        return explain_gap(entry.reason, entry.request, failing)
+        return explain_gap(entry.reason, entry.request, failing).text
     reference = without_backticks(entry.broken_reference)
     if reference.startswith("#"):
         return f'its $ref "{reference}" points to nothing in the OpenAPI document. Correct that reference'
     return f'its $ref "{reference}" points to another file, which the scan does not read. Bundle the document'
 
 
-def explain(code: str, explanation: str, request: str, result: ScanResult) -> str:
-    """Return a check's own explanation of a reason or, if it has none, that of the `Gap` with this code."""
-    return explanation or explain_gap(Gap(code), request, result.requests)
-
-
 def _explain(case: Case, result: ScanResult) -> str:
-    return explain(case.reason, case.explanation, case.site.request, result)
+    return explain(case.reason, case.explanation, case.site.request, result).text
 
 
 def describe_coverage(counts: Iterable[SiteCount]) -> list[str]:
@@ -296,12 +182,12 @@ def describe_gaps(result: ScanResult) -> tuple[str, ...]:
     """
     untested = _sites_by_explanation(result)
     sentences = _describe_left_out_services(result)
-    sentences += [f"{without_backticks(file)}: {_GAPS[Gap.SQLITE_FILE]}." for file in result.sqlite_files]
+    sentences += [f"{without_backticks(file)}: {explain_gap(Gap.SQLITE_FILE).text}." for file in result.sqlite_files]
     if result.may_lack_sqlite_files:
-        sentences.append(as_sentence(_GAPS[Gap.SQLITE_UNKNOWN]))
+        sentences.append(as_sentence(explain_gap(Gap.SQLITE_UNKNOWN).text))
     if unreached := result.unreached_requests:
         names = format_names([without_backticks(entry.request) for entry in unreached])
-        explanation = explain(unreached[0].reason, "", unreached[0].request, result)
+        explanation = explain(unreached[0].reason, "", unreached[0].request, result).text
         sentences.append(f"The scan did not get to {names}: {explanation}.")
     for explanation, sites in sorted(untested.items(), key=lambda item: (_rank_of_kind(item[1][0]), -len(item[1]))):
         sentences.append(f"{_count_by_kind(sites)}, namely {_describe_sites(sites)}: {explanation}.")
@@ -324,7 +210,7 @@ def _sites_by_explanation(result: ScanResult) -> dict[str, list[CountedSite]]:
             continue
         gap = counted.gaps[0]
         if not (result.has_replayed_finding and gap.code == Gap.CANCELLED):  # A replay ends at its finding.
-            untested[explain(gap.code, gap.explanation, counted.site.request, result)].append(counted)
+            untested[explain(gap.code, gap.explanation, counted.site.request, result).text].append(counted)
     return untested
 
 
@@ -353,7 +239,7 @@ def describe_limits(result: ScanResult) -> Iterator[str]:
     if limits := [_LIMITS.get(case.reason) or f"some trials of {check_label(case.check)}" for case in cases]:
         yield f"Limits with this workload, which do not prevent a pass: {'; '.join(dict.fromkeys(limits))}."
     if any(case.reason == Gap.ONE_RUN_AT_A_TIME for case in result.not_tested):
-        explanation = _SHARED_ACCOUNT if result.operations else _GAPS[Gap.ONE_RUN_AT_A_TIME]
+        explanation = _SHARED_ACCOUNT if result.operations else explain_gap(Gap.ONE_RUN_AT_A_TIME).text
         yield f"Some races of two users, which do not count: {explanation}."
 
 

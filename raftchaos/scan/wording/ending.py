@@ -19,7 +19,7 @@ from raftchaos.scan.results.next_step import Action, main_obstacles, next_action
 from raftchaos.scan.results.report import Ending, ReportedFinding
 from raftchaos.scan.results.scan_result import Refusal, ScanResult, severity_rank
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
-from raftchaos.scan.wording.coverage import explain, explain_gap
+from raftchaos.scan.wording.explanations import Explanation, explain, explain_gap
 from raftchaos.scan.wording.left_behind import summarize_changes
 from raftchaos.scan.wording.reasons import count_accepted_reasons
 from raftchaos.scan.wording.sentences import paragraph
@@ -133,14 +133,14 @@ def _describe_reason(result: ScanResult, decision: Decision) -> str | None:
         return None
     if decision.verdict is Verdict.INCONCLUSIVE:
         return f"Why: {_describe_obstacles(obstacles, result)}."
-    return None if result.stopped_by is None else f"Incomplete: {_split(explain_gap(result.stopped_by))[0]}."
+    return None if result.stopped_by is None else f"Incomplete: {_plain(explain_gap(result.stopped_by).cause)}."
 
 
 def _describe_obstacles(obstacles: Sequence[Reason], result: ScanResult) -> str:
     """Return a clause about the first of some obstacles with the same code."""
     first = obstacles[0]
     if first.code == Gap.OUT_OF_TIME:
-        return explain_gap(Gap.OUT_OF_TIME)
+        return explain_gap(Gap.OUT_OF_TIME).cause
     if first.requirement is Requirement.NO_SUSPICION:
         if first.title is not None:
             return f'"{_shorten(first.title)}" is not confirmed'
@@ -152,7 +152,7 @@ def _describe_obstacles(obstacles: Sequence[Reason], result: ScanResult) -> str:
         return f"there are only notes, as for {name}: {_cause_of_case(note, result)}"
     if first.code == Gap.UNDECIDED_REPLAY and result.not_tested:
         return f"the replay could not decide: {_cause_of_case(result.not_tested[0], result)}"
-    cause = _cause_of(first, result)
+    cause = _plain(_explain(first, result).cause)
     if not first.subject:
         return cause
     others = " and others" if any(_name_of(other) != _name_of(first) for other in obstacles) else ""
@@ -179,8 +179,7 @@ def _decisive_note(obstacle: Reason, result: ScanResult) -> Case | None:
 
 def _cause_of_case(case: Case, result: ScanResult) -> str:
     """Return a clause that says why a case was not tested."""
-    cause, _ = _split(explain(case.reason, case.explanation, case.site.request, result))
-    return cause
+    return _plain(explain(case.reason, case.explanation, case.site.request, result).cause)
 
 
 def _name_of(reason: Reason) -> str:
@@ -192,26 +191,16 @@ def _shorten(name: str) -> str:
     return clip(name, _MAX_NAME_BYTES)
 
 
-def _cause_of(reason: Reason, result: ScanResult) -> str:
-    """Return a clause that says what has prevented a test, with the service's own response if that is known."""
-    general = _explain(reason)
-    if reason.site is not None and not reason.explanation:
-        with_response = explain_gap(Gap(reason.code), reason.site.request, result.requests)
-        if with_response != general:  # The sentences of a service's message are no remedies, so it is not split.
-            return with_response
-    return _split(general)[0]
+def _explain(reason: Reason, result: ScanResult) -> Explanation:
+    """Return what has prevented a test, with the service's own response if that is known."""
+    if reason.replay is not None:  # The explanation of a weakness is its text as a finding.
+        return explain_gap(Gap(reason.code))
+    return explain(reason.code, reason.explanation, "" if reason.site is None else reason.site.request, result)
 
 
-def _explain(reason: Reason) -> str:
-    """Return the explanation of a reason, which has no words of the service."""
-    is_weakness = reason.replay is not None  # The explanation of a weakness is its text as a finding.
-    return reason.explanation if reason.explanation and not is_weakness else explain_gap(Gap(reason.code))
-
-
-def _split(explanation: str) -> tuple[str, str | None]:
-    """Return the cause with which an explanation begins, and its first remedy if it has one (see `NotTested`)."""
-    cause, *remedies = explanation.replace("`", "").split(". ")
-    return cause, f"{remedies[0][:1].lower()}{remedies[0][1:]}" if remedies else None
+def _plain(text: str) -> str:
+    """Return a text without the backticks around its code, which a terminal would show as they are."""
+    return text.replace("`", "")
 
 
 # ---- What to do next
@@ -262,9 +251,10 @@ def _describe_remedy(obstacle: Reason, result: ScanResult, decision: Decision) -
     if _decisive_note(obstacle, result) is not None:
         acceptance = f". If harmless, {_ACCEPT}" if _can_accept_all(result, decision) else ""
         return f"read the notes{acceptance}"
-    _, own_remedy = _split(_explain(obstacle))
-    if remedy := _REMEDIES.get(obstacle.code, own_remedy):
-        return remedy
+    if obstacle.code in _REMEDIES:
+        return _REMEDIES[obstacle.code]
+    if remedy := _plain(_explain(obstacle, result).remedy or ""):
+        return remedy[0].lower() + remedy[1:]
     if obstacle.requirement is not None and obstacle.requirement in decision.shortfalls:
         return f"if that is expected, accept less with --min-coverage={min(decision.shortfalls.values())}"
     if _can_accept_all(result, decision):

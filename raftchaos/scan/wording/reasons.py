@@ -10,7 +10,7 @@ from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.results.report import ReasonKind, ReasonStatus, ReportedReason
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
-from raftchaos.scan.wording.coverage import explain, explain_gap
+from raftchaos.scan.wording.explanations import explain, explain_gap
 from raftchaos.scan.wording.sentences import join_with_and, paragraph, without_backticks
 
 _DEMANDS: Final = {
@@ -37,11 +37,12 @@ def describe_reason(reason: Reason, result: ScanResult) -> str:
         if reason.code == Gap.NOT_REPRODUCED:
             status = f"Flaky: {subject} showed in a trial, but not reliably when that was repeated."
         else:
-            status = f"Not confirmed: {subject} showed in a trial, but {explain_gap(Gap(reason.code))}."
+            status = f"Not confirmed: {subject} showed in a trial, but {explain_gap(Gap(reason.code)).text}."
         return f"{status} {reason.explanation} To try it again, add `--replay={reason.replay}`."
     if reason.kind is ReasonKind.OUT_OF_SCOPE and not reason.explanation and reason.code not in set(Gap):
         return as_sentence(f"some trials of {subject} are not possible with this workload")
-    explanation = explain(reason.code, reason.explanation, "" if reason.site is None else reason.site.request, result)
+    request = "" if reason.site is None else reason.site.request
+    explanation = explain(reason.code, reason.explanation, request, result).text
     return f"{subject}: {explanation}." if subject else as_sentence(explanation)
 
 

@@ -33,10 +33,10 @@ from raftchaos.scan.wording.coverage import (
     describe_gaps,
     describe_limits,
     describe_uncounted_dependencies,
-    explain_gap,
 )
 from raftchaos.scan.wording.databases import summarize_databases
 from raftchaos.scan.wording.ending import advise_on_time, describe_ending, summarize
+from raftchaos.scan.wording.explanations import explain_gap
 from raftchaos.scan.wording.findings import describe_finding, describe_former_findings, number_findings
 from raftchaos.scan.wording.left_behind import describe_left_behind
 from raftchaos.scan.wording.reasons import describe_demands, describe_suspicions, report_reasons
@@ -144,7 +144,8 @@ def _notes(result: ScanResult, decision: Decision, policy: Policy) -> tuple[str,
     if result.stopped_by is None:
         sentences.append(_describe_missed_dependencies(result))
     elif result.stopped_by is not Gap.OUT_OF_TIME:
-        sentences.append(f"The scan is incomplete, because {explain_gap(result.stopped_by).replace('`', '')}.")
+        explanation = explain_gap(result.stopped_by).text.replace("`", "")
+        sentences.append(f"The scan is incomplete, because {explanation}.")
     if result.missing_shards:
         missing = format_names([f"shard {number}" for number in result.missing_shards])
         sentences.append(f"The scan is incomplete, because it lacks the report of {missing}.")

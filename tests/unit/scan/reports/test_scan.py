@@ -30,7 +30,7 @@ from raftchaos.scan.results.report import ScanReport
 from raftchaos.scan.results.scan_result import Dependency, DocumentedOperation, ScanResult
 from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
 from raftchaos.scan.wording.accepted import with_findings
-from raftchaos.scan.wording.coverage import explain_gap
+from raftchaos.scan.wording.explanations import explain_gap
 from raftchaos.scan.wording.summary import build_scan_report, with_result
 from tests.support.html import markdown_as_html
 from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding, flaky, untested
@@ -173,7 +173,7 @@ def test_an_unconfirmed_weakness_is_named_by_its_title_and_is_to_be_replayed_bef
 
 
 def test_the_advice_on_background_calls_allows_for_those_of_a_job_queue() -> None:
-    for text in (explain_gap(Gap.UNATTRIBUTED_CALL), TOO_RARE.explanation):
+    for text in (explain_gap(Gap.UNATTRIBUTED_CALL).text, TOO_RARE.explanation):
         assert "normal for a job queue's own calls" in text
         assert "a poller of yours" in text
 
