@@ -38,11 +38,14 @@ class Renamer:
         alternatives = "|".join(map(re.escape, sorted(new_names, key=len, reverse=True)))
         # A table follows a verb, or is the last part of a pair's fingerprint.
         self._table_in_text = re.compile(rf"(?<=[A-Za-z] )({alternatives})(?![\w.])|(?<=:)({alternatives})$")
-        self._renamed_by_id: dict[int, Any] = {}
-        """Most calls are part of several entries, and of several fields of each."""
+        self._renamed_by_id: dict[int, tuple[Any, Any]] = {}
+        """Each value with its renamed copy, since most calls are part of several entries.
+
+        The value is kept so that no other one gets its ID.
+        """
 
     def entries(self, entries: Iterable[Entry]) -> list[Entry]:
-        """Return new entries. The given ones must outlive this object."""
+        """Return new entries."""
         return [Entry(self._value(entry.value), entry.occasion) for entry in entries]
 
     def text(self, text: str) -> str:
@@ -55,8 +58,9 @@ class Renamer:
         if value is None or isinstance(value, int | float | Outcome):
             return value
         if id(value) not in self._renamed_by_id:
-            self._renamed_by_id[id(value)] = self._call(value) if isinstance(value, Call) else self._container(value)
-        return self._renamed_by_id[id(value)]
+            renamed = self._call(value) if isinstance(value, Call) else self._container(value)
+            self._renamed_by_id[id(value)] = (value, renamed)
+        return self._renamed_by_id[id(value)][1]
 
     def _container(self, value: Any) -> Any:
         if isinstance(value, ChangedRow | LimitedTable):
