@@ -4,7 +4,8 @@ A *rule* is a predicate or a list of words in one of `_FILES`:
 
 - A function, method or property that is declared to return `bool` has two mutants, which return True and False.
 - A list of words has a mutant that is empty, and one without each word. It is a constant that holds only strings, or a
-  literal one after `in` or in a call of `startswith`. The words of a regular expression are its alternatives.
+  literal one after `in` or in a call of `startswith` or `has_verb`. The words of a regular expression are its
+  alternatives.
 
 The rules are instrumented once, when they are imported, and `SWITCH` selects the active mutant. That is the method of
 mutant schemata (Untch, Offutt and Harrold, 1993). mutmut uses it too, but changes operators and literals, and only
@@ -126,6 +127,8 @@ class _Instrumenter(ast.NodeTransformer):
         self.generic_visit(node)
         if isinstance(node.func, ast.Attribute) and node.func.attr in ("startswith", "endswith"):
             node.args[0] = self._switched_literal(node.args[0])
+        elif isinstance(node.func, ast.Name) and node.func.id == "has_verb":
+            node.args[1] = self._switched_literal(node.args[1])
         return node
 
     def _switched_literal(self, node: ast.expr) -> ast.expr:

@@ -218,7 +218,7 @@ def _is_unusual(write: Call, profile: RequestProfile, classifier: Classifier) ->
 
 def _destroys_data(write: Call, profile: RequestProfile, classifier: Classifier) -> bool:
     """Return whether a write replaces or removes rows that must not be lost."""
-    changes_rows = traits_of(write.protocol).is_database and has_verb(write.name, "UPDATE", "DELETE")
+    changes_rows = traits_of(write.protocol).is_database and has_verb(write.name, ("UPDATE", "DELETE"))
     return changes_rows and not classifier.classify(write, profile).role.may_be_lost
 
 

@@ -183,7 +183,7 @@ def _may_expire(claim: Call, retry_calls: Sequence[Call]) -> bool:
 def judge_crash(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
     """Judge the retry that has followed a crash, unless the start in between has changed the data."""
     history = comparison.history
-    if any(has_verb(call.name, *_ERASING_COMMANDS) for call in history.trace):
+    if any(has_verb(call.name, _ERASING_COMMANDS) for call in history.trace):
         return RESETS_DATA
     judgment = judge_retry(comparison, knowledge)
     if not isinstance(judgment, Weakness):

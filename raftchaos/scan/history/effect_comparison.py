@@ -233,7 +233,7 @@ def _has_same_key(write: Call, repeat: Call) -> bool | None:
 
 
 def _is_mark(call: Call) -> bool:
-    return traits_of(call.protocol).is_database and has_verb(call.name, "UPDATE", "DELETE")
+    return traits_of(call.protocol).is_database and has_verb(call.name, ("UPDATE", "DELETE"))
 
 
 def _adds_to(write: Call, other: Call) -> bool:

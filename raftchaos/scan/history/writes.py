@@ -20,7 +20,7 @@ NOT_A_WRITE: Final = NotApplicable("not_a_write", "the call stores nothing")
 
 def is_script(call: Call) -> bool:
     """Return whether a call runs a script or a function in Redis."""
-    return call.protocol is CallProtocol.REDIS and has_verb(call.name, "EVAL", "FCALL")
+    return call.protocol is CallProtocol.REDIS and has_verb(call.name, ("EVAL", "FCALL"))
 
 
 def is_job(call: Call) -> bool:

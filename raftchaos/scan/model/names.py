@@ -18,6 +18,6 @@ def object_of(name: str) -> str:
     return name.partition(" ")[2]
 
 
-def has_verb(name: str, *verbs: str) -> bool:
-    """Return whether a name begins with one of some upper-case verbs. "EVAL" thus also matches `evalsha`."""
+def has_verb(name: str, verbs: str | tuple[str, ...]) -> bool:
+    """Return whether a name begins with an upper-case verb, or one of several. "EVAL" thus also matches `evalsha`."""
     return name.upper().startswith(verbs)
