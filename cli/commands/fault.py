@@ -5,10 +5,9 @@ A fault is injected as a task.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -21,6 +20,7 @@ from raftchaos.cli.views.dry_run import preview_parts
 from raftchaos.cli.views.output import escape, print_note, show, table, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.cli.views.task import task_exit_code, task_parts
+from raftchaos.client.active_faults import fetch_faults
 from raftchaos.cluster.state.unconfirmed import UnconfirmedStatus, node_names
 from raftchaos.common.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
 from raftchaos.common.hints import InspectWith
@@ -32,7 +32,6 @@ from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 
 if TYPE_CHECKING:
     from raftchaos.client.api_client import Client
-    from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
     from raftchaos.faults.journal.offline_revert import OfflineRevertResult
     from raftchaos.verdicts.results.tasks import TaskView
 
@@ -96,7 +95,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
       raftchaos fault list --node node-2
     """
     active_faults, errors_by_node, failed_observers, unconfirmed_faults = call_peer(
-        peers, lambda client: _fetch_faults(client, nodes)
+        peers, lambda client: fetch_faults(client, nodes)
     )
     unconfirmed_lines = unconfirmed_parts(unconfirmed_faults)
     columns = ["node", "run", "fault", "target", "set by", "journal", "drift", "affected"]
@@ -404,49 +403,6 @@ def _describe_invalid_field(path: str) -> str:
     if field.startswith("parameters."):
         return f'invalid parameter "{field.removeprefix("parameters.")}"'
     return f"invalid {field}"
-
-
-class _FaultListing(NamedTuple):
-    """What the nodes and the cluster know about the faults."""
-
-    active_faults: list[tuple[str, ObservedFault]]
-    """Each fault with the name of its node."""
-    errors_by_node: dict[str, str]
-    """The error of each node that should have responded, but did not."""
-    failed_observers: list[str]
-    """The silent nodes from which no response was expected."""
-    unconfirmed_faults: list[UnconfirmedFault]
-
-
-async def _fetch_faults(client: Client, requested_nodes: tuple[str, ...]) -> _FaultListing:
-    """Ask the nodes for their faults. An empty `requested_nodes` selects all nodes."""
-    members = {node.name for node in await client.nodes()}
-    status = await client.status(other_nodes=False)
-    unconfirmed_faults = [
-        fault for fault in status.unconfirmed_faults if not requested_nodes or fault.node in requested_nodes
-    ]
-    known_nodes = members | {fault.node for fault in unconfirmed_faults}
-    unknown_nodes = [name for name in requested_nodes if name not in known_nodes]
-    if unknown_nodes:
-        raise NotFound(f"there is no node {unknown_nodes[0]!r}", hint=InspectWith("raftchaos node list", "the nodes"))
-    names = [name for name in requested_nodes or sorted(members) if name in members]
-    # The contacted peer forwards each request to its node, because this command may have no route or token for the
-    # other nodes, for example when it runs in a pod.
-    responses = await asyncio.gather(*(client.active_faults(node=name) for name in names), return_exceptions=True)
-    active_faults: list[tuple[str, ObservedFault]] = []
-    errors_by_node: dict[str, str] = {}
-    for name, response in zip(names, responses, strict=True):
-        if isinstance(response, RaftchaosError):
-            errors_by_node[name] = str(response)
-        elif isinstance(response, BaseException):
-            raise response
-        else:
-            active_faults += [(name, fault) for fault in response]
-    # According to a stale state, a node may be failed although it has returned and runs faults.
-    may_be_silent = () if requested_nodes or status.stale else status.failed_observers
-    failed_observers = [name for name in errors_by_node if name in may_be_silent]
-    unexpected_errors = {name: error for name, error in errors_by_node.items() if name not in may_be_silent}
-    return _FaultListing(active_faults, unexpected_errors, failed_observers, unconfirmed_faults)
 
 
 def _parse_parameters(settings: tuple[str, ...]) -> Json:

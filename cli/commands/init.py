@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from raftchaos.onboarding.experiments import HealthCriteria
     from raftchaos.onboarding.service import Service
     from raftchaos.peer.local.plan import PlannedPeer
-    from raftchaos.probes.spec.application import ApplicationSpec
     from raftchaos.probes.spec.resolved import ResolvedProbe
     from raftchaos.scan.results.scan_result import ReportWithResult
 
@@ -479,12 +478,13 @@ def _with_scanned_reads(
 def _probed_dependencies(subject: _Subject, report: ReportWithResult) -> list[str]:
     """Return the dependencies that the application's requests call, and tell the user which only the flows call."""
     from raftchaos.cli.init.flows import dependencies_of
+    from raftchaos.onboarding.application import parse_application
     from raftchaos.scan.inputs.declared_requests import application_requests, with_unique_names
 
     names = []
     lacks_login = subject.draft is not None and any(trial.needs_login for trial in subject.draft.trials)
     if subject.application_text and not lacks_login:
-        requests = application_requests(_parse_application(subject.application_file, subject.application_text))
+        requests = application_requests(parse_application(subject.application_file, subject.application_text))
         names = [request.name for request in with_unique_names(requests)]
         names += [f"{step.method.upper()} {step.path.partition('?')[0]}" for each in requests for step in each.steps]
     probed = dependencies_of(report.result, names)
@@ -619,9 +619,10 @@ def _describe_subject(
 
 def _kept_service(file: Path) -> Service:
     """Return the service of an existing application, and tell the user that its file is kept."""
+    from raftchaos.onboarding.application import parse_application
     from raftchaos.onboarding.service import parse_service_location
 
-    service = parse_service_location(_parse_application(file, read_text(file)).base_url)
+    service = parse_service_location(parse_application(file, read_text(file)).base_url)
     print_note(sanitize(f"note: keeping {file}; to replace it, pass --url"))
     return service
 
@@ -647,17 +648,6 @@ def _draft_application(
 
 def _application_name(folder: Path) -> str:
     return sanitize_name(absolute_path(folder).parent.name) or "application"
-
-
-def _parse_application(file: Path, text: str) -> ApplicationSpec:
-    """Return the spec of the Application in a file. Raises `InvalidDocument`, or `UsageError` if there is none."""
-    from raftchaos.experiments.spec.documents import Application
-    from raftchaos.experiments.validation.loader import load_documents
-
-    for document in load_documents(text, str(file)):
-        if isinstance(document.model, Application):
-            return document.model.spec
-    raise UsageError(f"found no Application in {file}", hint="replace it with --url URL --force")
 
 
 def _store_secrets(draft: ApplicationDraft, service: Service, secret_dir: Path) -> list[str]:

@@ -5,6 +5,7 @@
 - `transport` fails over between peers, `endpoints` chooses how to reach one, and `http` sends the request.
 - `contexts` has the stored logins, and chooses the cluster that a command means.
 - `other_members` calls the rest of a cluster while the peer of this machine is down.
+- `active_faults` asks several nodes for their faults.
 - `slow_nodes` repeats a request that a busy node could not answer in time.
 - `messages` has the bodies of requests and responses.
 - `reverts` decides from the nodes' responses whether faults may be called reverted.

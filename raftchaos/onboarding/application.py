@@ -12,12 +12,14 @@ import math
 import re
 import statistics
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from raftchaos.common.errors import Refused, Unreachable, UsageError
 from raftchaos.common.schema.yaml_writer import as_yaml
-from raftchaos.experiments.spec.documents import API_VERSION
+from raftchaos.experiments.spec.documents import API_VERSION, Application
+from raftchaos.experiments.validation.loader import load_documents
 from raftchaos.onboarding.browser import Browser, Visit
 from raftchaos.onboarding.correlation import CorrelatedRequest, correlate, describe_request
 from raftchaos.onboarding.credentials import Secrets, basic_authorization, move_credentials_to_headers
@@ -25,6 +27,7 @@ from raftchaos.onboarding.experiments import DEFAULT_LATENCY_LIMIT_MS, MAX_LATEN
 from raftchaos.onboarding.http_request import HttpRequest, Json, origin_of
 from raftchaos.onboarding.login import TOKEN_PLACEHOLDER, FormCredentials, Session, log_in
 from raftchaos.probes.catalog.base import validate_secret_transport
+from raftchaos.probes.spec.application import ApplicationSpec
 
 _SAMPLE_COUNT: Final = 3
 """The number of response times that are measured. Their median ignores a first response that had to fill caches."""
@@ -132,6 +135,14 @@ def application_text(draft: ApplicationDraft) -> str:
     """Return the Application document as YAML, with introductory comments for the user."""
     comments = _APPLICATION_HEADER + _SECRETS_COMMENT if draft.secrets else _APPLICATION_HEADER
     return comments + as_yaml([draft.document])
+
+
+def parse_application(file: Path, text: str) -> ApplicationSpec:
+    """Return the spec of the Application in a file. Raises `InvalidDocument`, or `UsageError` if there is none."""
+    for document in load_documents(text, str(file)):
+        if isinstance(document.model, Application):
+            return document.model.spec
+    raise UsageError(f"found no Application in {file}", hint="replace it with --url URL --force")
 
 
 def _common_origin(given: ApplicationInput) -> str:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Awaitable, Callable
-from typing import Final, NamedTuple
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, NamedTuple
 
 from raftchaos.client.slow_nodes import PauseListener, repeat_while_too_slow
 from raftchaos.common.errors import NodeTooSlow, Refused
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
 from raftchaos.onboarding.application import ApplicationDraft, application_text
-from raftchaos.onboarding.http_request import Json
 from raftchaos.onboarding.service_experiments import PlannedExperiment, plan_experiments
 from raftchaos.onboarding.service_plan import ServicePlan
 from raftchaos.verdicts.evaluation.metric_resolution import MAX_WINDOW_PER_FAULT
@@ -21,7 +20,7 @@ _SCRAPES_PER_STEP: Final = 2
 """With two scrapes in a step, one whole interval lies within it."""
 
 
-type Preview = Callable[[Json], Awaitable[PreviewResponse]]
+type Preview = Callable[[Mapping[str, Any]], Awaitable[PreviewResponse]]
 """Makes a dry run of a document, as `Client.preview` does."""
 
 
@@ -82,7 +81,7 @@ async def try_experiments(
     return result
 
 
-def _validated_document(experiment: PlannedExperiment, draft: ApplicationDraft | None) -> Json:
+def _validated_document(experiment: PlannedExperiment, draft: ApplicationDraft | None) -> Mapping[str, Any]:
     application_files = ApplicationFiles(lambda _: application_text(draft) if draft else "")
     documents = load_files(
         [(experiment.file_name, json.dumps(experiment.document))], application_files=application_files
@@ -90,7 +89,7 @@ def _validated_document(experiment: PlannedExperiment, draft: ApplicationDraft |
     return documents[0].source_data
 
 
-async def _preview_in_time(preview: Preview, document: Json) -> PreviewResponse:
+async def _preview_in_time(preview: Preview, document: Mapping[str, Any]) -> PreviewResponse:
     response = await preview(document)
     for refusal in response.refusals:
         if refusal.code == NodeTooSlow.spec.code:
