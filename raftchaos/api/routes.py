@@ -40,6 +40,7 @@ from raftchaos.client.messages import cluster, faults
 from raftchaos.client.messages import objectives as objective_types
 from raftchaos.client.messages import scenarios as scenario_types
 from raftchaos.client.messages import schedules as schedule_types
+from raftchaos.client.messages.audit import AuditTrail
 from raftchaos.client.messages.autopilot import AutopilotBody, AutopilotView, RejoinBody, RejoinResponse
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
 from raftchaos.client.messages.table import Matrix
@@ -225,7 +226,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("GET", "/discovery/node", Role.OPERATOR, discovery.node_inventory, NodeInventory, query=_DISCOVERY_QUERY),
     _api("GET", "/matrix", Role.VIEWER, table.table, Matrix, query=_CONSISTENCY_QUERY),
     _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media_type="text/event-stream"),
-    _api("GET", "/audit", Role.ADMIN, queries.audit, access_types.AuditTrail, query=_AUDIT_QUERY),
+    _api("GET", "/audit", Role.ADMIN, queries.audit, AuditTrail, query=_AUDIT_QUERY),
     _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltResponse, body=cluster.HaltBody),
     _api("POST", "/reverts/dismiss", Role.OPERATOR, mutations.dismiss, DismissalResponse, body=DismissalBody),
     _api("GET", "/reverts", Role.VIEWER, queries.reverts, RevertConfirmation, query=_REVERTS_QUERY),

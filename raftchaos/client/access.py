@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from raftchaos.client.base import ClientBase, path_segment
 from raftchaos.client.messages.access import (
-    AuditTrail,
     Authorities,
     CertificateBody,
     IssuedCertificate,
@@ -19,6 +20,9 @@ from raftchaos.client.messages.access import (
 )
 from raftchaos.common import limits
 
+if TYPE_CHECKING:
+    from raftchaos.client.messages.audit import AuditTrail
+
 
 class AccessCalls(ClientBase):
     """The methods of `Client` that manage credentials and read the audit trail."""
@@ -30,6 +34,8 @@ class AccessCalls(ClientBase):
 
         With `after`, return the lines after that Raft index. Otherwise return the newest lines.
         """
+        from raftchaos.client.messages.audit import AuditTrail
+
         query = {"limit": str(limit)} | ({} if after is None else {"after": str(after)})
         return await self._get("/audit", AuditTrail, query, peer=peer)
 

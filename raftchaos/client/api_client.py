@@ -46,7 +46,6 @@ from raftchaos.client.messages.cluster import (
 from raftchaos.client.messages.faults import FaultTypes, FaultTypeView, ObservedFaults, Proxies, ProxyBody, ProxyView
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
 from raftchaos.client.objectives import ObjectiveCalls
-from raftchaos.client.reverts.confirmation import merge
 from raftchaos.client.schedules import ScheduleCalls
 from raftchaos.client.tasks import TaskCalls
 from raftchaos.client.temporary_proxies import TemporaryProxies
@@ -273,6 +272,9 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, ObjectiveCal
                 return None
 
         confirmations = [confirmation for confirmation in await asyncio.gather(*map(ask, peers)) if confirmation]
+        # This loads the whole state, for which neither `status` nor the halt itself should wait.
+        from raftchaos.client.reverts.confirmation import merge
+
         return merge(confirmations) if confirmations else None
 
     async def resume(self, halts: Sequence[str] | None = None) -> ResumeResponse:

@@ -21,7 +21,7 @@ from raftchaos.api.views import (
     staleness_reason,
     status_view,
 )
-from raftchaos.client.messages.access import AuditTrail
+from raftchaos.client.messages.audit import AuditTrail
 from raftchaos.client.messages.cluster import HealthCheck, Nodes, TargetGroup
 from raftchaos.client.messages.faults import FaultTypes, ObservedFaults, Proxies
 from raftchaos.common import limits

@@ -1,6 +1,6 @@
-"""The API's requests and responses for tokens, certificates and the audit trail.
+"""The API's requests and responses for tokens and certificates.
 
-The *audit trail* records who requested each command. The classes that hold a secret override `__repr__` to omit it.
+The classes that hold a secret override `__repr__` to omit it.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from raftchaos.cluster.state_machine.audit import AuditLine
 from raftchaos.common import limits
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, CertificateRequestPem, Flag, Name
 
@@ -167,10 +166,3 @@ class RotatedAuthority(ApiResponse, frozen=True):
     """The new certificate authority after a rotation."""
 
     fingerprint: str
-
-
-class AuditTrail(ApiResponse, frozen=True):
-    """Lines of a peer's audit trail, oldest first."""
-
-    node: str
-    lines: tuple[AuditLine, ...]

@@ -52,7 +52,7 @@ EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
         (["--version"], HEAVY_MODULES, "raftchaos"),
         (
             ["status", "--peer", "127.0.0.1:1"],
-            (*UNUSED_BY_PEER_COMMANDS, "raftchaos.verdicts.results.tasks"),
+            (*UNUSED_BY_PEER_COMMANDS, "raftchaos.verdicts.results.tasks", "raftchaos.experiments.resolved"),
             "no peer responded: 127.0.0.1:1: no peer is running there",
         ),
         (["task", "list", "--peer", "127.0.0.1:1"], UNUSED_BY_PEER_COMMANDS, "no peer responded"),
