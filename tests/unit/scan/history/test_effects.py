@@ -240,6 +240,8 @@ def test_accepted_work_is_completed_or_its_failure_recorded(status, after_failur
         (sql("DELETE users", rows_changed=0), good(), fail_open.UnusualWrite),
         (sql("DELETE leavers", rows_changed=3), good(), fail_open.UnusualWrite),
         (sql("DELETE leavers", rows_changed=0), good(), type(None)),
+        (sql("INSERT users"), good(), type(None)),
+        (sql("UPDATE audit_log"), good(), type(None)),
         (update("disabled = ?"), bad(), type(None)),
         (update("status = ?"), good(), type(None)),
         (update("last_error = ?"), good(), NotTested),
