@@ -125,7 +125,7 @@ def test_a_peer_logs_in_as_init_has_described_it(terminal: UserTerminal) -> None
         proxy = {"name": "redis", "listen": f"127.0.0.1:{free_port()}", "upstream": application.dependency}
         terminal.write_peer_settings(proxy)
         terminal.type(f"{init.partition(' -- ')[0]} --force")
-        write_files({terminal.folder / experiment: json.dumps(starter_experiment("shop", "redis"))})
+        write_files(terminal.folder, {terminal.folder / experiment: json.dumps(starter_experiment("shop", "redis"))})
         terminal.type(f"raftchaos run {experiment} --dry-run")
         application.dependency = proxy["listen"]
         require_success_during_outage(terminal)
