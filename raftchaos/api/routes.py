@@ -31,6 +31,7 @@ from raftchaos.api.handlers import (
     reports,
     scenarios,
     schedules,
+    suites,
     table,
     temporary_proxies,
 )
@@ -40,6 +41,7 @@ from raftchaos.client.messages import cluster, faults
 from raftchaos.client.messages import objectives as objective_types
 from raftchaos.client.messages import scenarios as scenario_types
 from raftchaos.client.messages import schedules as schedule_types
+from raftchaos.client.messages import suites as suite_types
 from raftchaos.client.messages.audit import AuditTrail
 from raftchaos.client.messages.autopilot import AutopilotBody, AutopilotView, RejoinBody, RejoinResponse
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
@@ -67,6 +69,7 @@ _STATUS_QUERY: Final = {
     f"{limits.HEALTH_REPORTS_TIMEOUT:g} s; `unsafeReasons` then leaves those out",
     **_CONSISTENCY_QUERY,
 }
+_SUITE_RUNS_QUERY: Final = {"suite": "only the runs of the suite with this name", **_CONSISTENCY_QUERY}
 _LIMIT_QUERY: Final = {"limit": f"the maximum number of results, 1 to {limits.MAX_PAGE_SIZE}"}
 _PAGE_QUERY: Final = {**_LIMIT_QUERY, "after": "the id of the last task on the previous page", **_CONSISTENCY_QUERY}
 _DISCOVERY_QUERY: Final = {
@@ -190,6 +193,34 @@ ROUTES: Final[tuple[Route, ...]] = (
         body=schedule_types.TriggerBody,
     ),
     _api("DELETE", "/schedules/{name}", Role.OPERATOR, schedules.remove_schedule, cluster.RemovalResponse),
+    _api("GET", "/suites", Role.VIEWER, suites.suites, suite_types.Suites, query=_CONSISTENCY_QUERY),
+    _api("POST", "/suites", Role.OPERATOR, suites.save, suite_types.SuiteView, body=suite_types.SaveSuiteBody),
+    _api("GET", "/suites/{name}", Role.VIEWER, suites.suite, suite_types.SuiteView, query=_CONSISTENCY_QUERY),
+    _api("POST", "/suites/{name}/suspend", Role.OPERATOR, suites.suspend, suite_types.SuiteView),
+    _api("POST", "/suites/{name}/resume", Role.OPERATOR, suites.resume, suite_types.SuiteView),
+    _api(
+        "POST",
+        "/suites/{name}/start",
+        Role.OPERATOR,
+        suites.start,
+        suite_types.SuiteRunView,
+        body=suite_types.StartSuiteBody,
+    ),
+    _api("DELETE", "/suites/{name}", Role.OPERATOR, suites.remove, cluster.RemovalResponse),
+    _api("GET", "/suite-runs", Role.VIEWER, suites.runs, suite_types.SuiteRuns, query=_SUITE_RUNS_QUERY),
+    _api(
+        "POST", "/suite-runs", Role.OPERATOR, suites.submit_run, suite_types.SuiteRunView, body=suite_types.SuiteRunBody
+    ),
+    _api("GET", "/suite-runs/{id}", Role.VIEWER, suites.run, suite_types.SuiteRunView, query=_CONSISTENCY_QUERY),
+    _api("POST", "/suite-runs/{id}/renew", Role.OPERATOR, suites.renew_run, suite_types.SuiteRunView),
+    _api(
+        "POST",
+        "/suite-runs/{id}/cancel",
+        Role.OPERATOR,
+        suites.cancel_run,
+        suite_types.SuiteRunView,
+        body=suite_types.CancelSuiteRunBody,
+    ),
     _api("GET", "/templates", Role.VIEWER, scenarios.templates, scenario_types.Templates),
     _api("GET", "/freezes", Role.VIEWER, schedules.freezes, schedule_types.Freezes, query=_CONSISTENCY_QUERY),
     _api(

@@ -1,7 +1,7 @@
 """The typed client of the HTTP API, and the messages that it exchanges with a peer.
 
-- `api_client` has the class `Client`. Its methods are in `tasks`, `schedules`, `objectives`, `analytics`, `discovery`,
-  `temporary_proxies` and `access`, on top of `base`.
+- `api_client` has the class `Client`. Its methods are in `tasks`, `schedules`, `suites`, `objectives`, `analytics`,
+  `discovery`, `temporary_proxies` and `access`, on top of `base`.
 - `transport` fails over between peers, `endpoints` chooses how to reach one, and `http` sends the request.
 - `contexts` has the stored logins, and chooses the cluster that a command means.
 - `other_members` calls the rest of a cluster while the peer of this machine is down.

@@ -47,6 +47,7 @@ from raftchaos.client.messages.faults import FaultTypes, FaultTypeView, Observed
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
 from raftchaos.client.objectives import ObjectiveCalls
 from raftchaos.client.schedules import ScheduleCalls
+from raftchaos.client.suites import SuiteCalls
 from raftchaos.client.tasks import TaskCalls
 from raftchaos.client.temporary_proxies import TemporaryProxies
 from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiRequest, RelayedResponse, Transport
@@ -64,7 +65,7 @@ MEMBERSHIP_TIMEOUT_SECONDS = limits.MEMBERSHIP_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
 """The timeout for requests that change the cluster's membership. It exceeds the peer's own limit for such a change."""
 
 
-class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, ObjectiveCalls, DiscoveryCalls):
+class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, SuiteCalls, ObjectiveCalls, DiscoveryCalls):
     """A client of one cluster.
 
     Besides the errors that a peer returns, every request can raise:

@@ -8,7 +8,7 @@ from typing import Final
 
 from raftchaos.common.errors import NodeTooSlow
 
-_PAUSES_SECONDS: Final = (1, 3, 8, 15)
+BUSY_PAUSES_SECONDS: Final = (1, 3, 8, 15)
 """The pause before each further attempt. A late node is still working on the last one, so the pauses grow."""
 
 
@@ -18,7 +18,7 @@ type PauseListener = Callable[[NodeTooSlow, int], None]
 
 async def repeat_while_too_slow[T](request: Callable[[], Awaitable[T]], on_pause: PauseListener) -> T:
     """Return the result of a request. Raises `NodeTooSlow` if that is the answer to every attempt."""
-    for pause_seconds in _PAUSES_SECONDS:
+    for pause_seconds in BUSY_PAUSES_SECONDS:
         try:
             return await request()
         except NodeTooSlow as error:

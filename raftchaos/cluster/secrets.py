@@ -45,4 +45,9 @@ def state_without_secrets(state: ClusterState) -> ClusterState:
         for name, schedule in state.schedules.items()
     }
     tasks = {task_id: task_without_secrets(task) for task_id, task in state.tasks.items()}
-    return replace(state, schedules=schedules, tasks=tasks)
+    suites = {name: replace(saved, suite=saved.suite.without_secrets()) for name, saved in state.suites.items()}
+    suite_runs = {
+        run_id: replace(run, suite=run.suite and run.suite.without_secrets())
+        for run_id, run in state.suite_runs.items()
+    }
+    return replace(state, schedules=schedules, tasks=tasks, suites=suites, suite_runs=suite_runs)

@@ -26,6 +26,7 @@ class EventType(StrEnum):
     RUN_STATUS = "runStatus"
     SCHEDULE_FIRED = "scheduleFired"
     """A schedule was due, whether or not it started a task."""
+    SUITE_RUN_ENDED = "suiteRunEnded"
     HOOK_CALLED = "hookCalled"
     """A hook (an action before or after a task's faults) was called, whether or not it succeeded."""
     HALTED = "halted"

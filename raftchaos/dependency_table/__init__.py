@@ -2,5 +2,7 @@
 
 - `cells` judges a cell from the evidence in the report of its task, and the report then carries it.
 - `run` decides in which order the cells run, and which are skipped.
+- `suite_rules` decides what a suite run does next, and `suite_start` what it takes from earlier runs.
+- `suite_results` judges its tasks, `suite_outcome` counts its cells, and `suite_view` is what its reports show.
 - `text` and `history_text` word the table, and `formats` renders it as a report.
 """

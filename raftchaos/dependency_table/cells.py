@@ -13,6 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.cells import CellResult
 from raftchaos.common.schema.reason import BaseReason, code_of
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cell_definition import CellDefinition
@@ -32,7 +33,7 @@ from raftchaos.experiments.reasons.steady_state import (
 )
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
-from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
+from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, PastResult, TableCell
 from raftchaos.measurements.probe_failures import SequenceFailed, SlowResponse
 from raftchaos.probes.catalog import probe_traits
 from raftchaos.probes.catalog.base import EvidenceSource, SampleKind
@@ -72,6 +73,13 @@ def position_of(definition: CellDefinition) -> CellPosition | None:
     if definition.fault not in tuple(FaultKind):
         return None
     return CellPosition(definition.service, definition.dependency, FaultKind(definition.fault))
+
+
+def past_result(result: CellResult | None) -> PastResult | None:
+    """Return a stored result of a cell, or None if there is none or this release does not know its outcome."""
+    if result is None or result.outcome not in tuple(CellOutcome):
+        return None
+    return PastResult(result.task, result.ended_ms, result.verdict, CellOutcome(result.outcome))
 
 
 def with_cell(report: TaskReport, definition: CellDefinition | None) -> TaskReport:

@@ -3,7 +3,7 @@
 - `spec` declares the sections of a document, and `scenarios` has ready-made experiments.
 - `files` finds the documents in a folder, and loads them.
 - `validation` checks a document, looks up its references and fills in its defaults. Start at `validation.loader`.
-- `resolved` and `schedules` are what validation produces, and `secrets` makes their public form.
+- `resolved`, `schedules` and `suites` are what validation produces, and `secrets` makes their public form.
 - `cell_definition` and `table_cells` say which cell of the dependency table an experiment tests.
 - `statuses`, `reasons` and `probe_summaries` are the terms in which its result is stated.
 

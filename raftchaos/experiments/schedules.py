@@ -6,7 +6,7 @@ Each execution of a schedule is a task.
 from __future__ import annotations
 
 import hashlib
-from typing import Annotated
+from typing import Annotated, Self
 
 from msgspec import Meta
 from msgspec.structs import replace
@@ -41,14 +41,9 @@ class Firing(Record, frozen=True, omit_defaults=True):
     """The reason why no task was started."""
 
 
-class Schedule(Record, frozen=True):
-    """An experiment that the cluster starts at scheduled times."""
+class _ScheduleBase(Record, frozen=True, kw_only=True):
+    """The settings, the owner and the history that the schedules of experiments and of suites both have."""
 
-    name: str
-    """The name of the experiment."""
-    orchestration: ResolvedOrchestration
-    timing: ScheduleTiming
-    policy: ConcurrencyPolicy = ConcurrencyPolicy.FORBID
     starting_deadline_seconds: Finite = limits.STARTING_DEADLINE
     """The maximum time by which a task may start late, if the cluster had no quorum or leader at the due time."""
     history_limit: Annotated[int, Meta(ge=1, le=limits.MAX_SCHEDULE_FIRINGS)] = 10
@@ -70,15 +65,10 @@ class Schedule(Record, frozen=True):
     """Whether a task starts although a metric of a target node is, or may be, beyond its limit."""
 
     @property
-    def without_repairs(self) -> Schedule:
-        """The schedule as it is stored: `repaired_services` counts when it is saved, and not at each firing."""
-        return replace(self, orchestration=replace(self.orchestration, repaired_services=()))
-
-    @property
-    def digest(self) -> str:
-        """The hexadecimal SHA-256 of the schedule's definition, excluding its history, owner and `suspended` flag."""
-        definition = replace(
-            self.without_repairs,
+    def definition(self) -> Self:
+        """The schedule without its history, owner and `suspended` flag."""
+        return replace(
+            self,
             suspended=False,
             next_due_ms=0,
             planned_ms=0,
@@ -87,7 +77,37 @@ class Schedule(Record, frozen=True):
             saved_with_token=False,
             token_id="",
         )
-        return hashlib.sha256(pack(definition)).hexdigest()
+
+
+class Schedule(_ScheduleBase, frozen=True):
+    """An experiment that the cluster starts at scheduled times."""
+
+    name: str
+    """The name of the experiment."""
+    orchestration: ResolvedOrchestration
+    timing: ScheduleTiming
+    policy: ConcurrencyPolicy = ConcurrencyPolicy.FORBID
+
+    @property
+    def without_repairs(self) -> Schedule:
+        """The schedule as it is stored: `repaired_services` counts when it is saved, and not at each firing."""
+        return replace(self, orchestration=replace(self.orchestration, repaired_services=()))
+
+    @property
+    def digest(self) -> str:
+        """The hexadecimal SHA-256 of the schedule's definition, excluding its history, owner and `suspended` flag."""
+        return hashlib.sha256(pack(self.without_repairs.definition)).hexdigest()
+
+
+class SuiteSchedule(_ScheduleBase, frozen=True):
+    """The times at which the cluster starts a saved suite. Its firings name suite runs in place of tasks."""
+
+    name: str
+    """The name of the suite."""
+    timing: ScheduleTiming
+
+
+AnySchedule = Schedule | SuiteSchedule
 
 
 class Freeze(Record, frozen=True):

@@ -165,6 +165,10 @@ class TableCell(ApiObject, frozen=True, kw_only=True):
     """The broken service because of which the experiment did not run."""
     error: str | None = None
     """Why the cluster refused the experiment, or had no report of it."""
+    is_gone: bool = False
+    """Whether the experiment did not run, because its service or its dependency no longer runs anywhere."""
+    attempts: int = 0
+    """How often a suite run has tried the experiment. The cell shows the last attempt."""
 
     @property
     def is_service_broken(self) -> bool:

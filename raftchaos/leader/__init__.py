@@ -6,6 +6,7 @@ Every peer runs these components, and they act while it leads. The election itse
 - `planning` decides what each task does next, and `term_planner` runs that in threads.
 - `members` admits and removes members, and replaces voters.
 - `scheduler` starts the tasks of schedules, unless `schedule_warnings` holds them back.
+- `suite_runner` starts the tasks of suite runs. Both it and the scheduler complete an experiment with `target_lookup`.
 - `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
 - `cell_recorder` adds the results of finished tasks to the dependency table.
 - `reporting` delivers the notifications, and writes each peer's audit trail.

@@ -59,7 +59,7 @@ class CellRecorder:
             result = CellResult(cell.task, now_ms, Verdict.INCONCLUSIVE, CellOutcome.UNKNOWN.value)
             return cell.history.after(result, is_conclusive=False)
         summary = decode_summary(encoded_summary)
-        judged = await self._reported_cell(summary)
+        judged = await self.reported_cell(summary)
         if judged is None:
             has_failed = summary.verdict is Verdict.FAILED
             verdict = Verdict.FAILED if has_failed else Verdict.INCONCLUSIVE
@@ -68,7 +68,8 @@ class CellRecorder:
         result = CellResult(cell.task, summary.ended_ms, judged.verdict or summary.verdict, judged.outcome.value)
         return cell.history.after(result, is_conclusive=judged.is_conclusive)
 
-    async def _reported_cell(self, summary: FinishedTask) -> TableCell | None:
+    async def reported_cell(self, summary: FinishedTask) -> TableCell | None:
+        """Return the cell in the report of a finished task, or None if the report has none or is not available."""
         peer = self._peer
         now_ms = int(1000 * peer.clock.wall())
         try:

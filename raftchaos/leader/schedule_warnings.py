@@ -17,10 +17,12 @@ from raftchaos.analytics.results.views import (
     UncheckedNode,
 )
 from raftchaos.cluster.state.execution import ExecutionState
+from raftchaos.cluster.state.targeting import select_nodes
 from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import Schedule
 
-_MAX_WAIT_SECONDS: Final = 90.0
+MAX_WAIT_SECONDS: Final = 90.0
 """An obstacle that may be temporary is waited for this long. A warning ends within a minute of its cause."""
 _MAX_WARNING_AGE_SECONDS: Final = 60.0  # An analyst renews a breach every ten seconds, and it is reported every 30.
 
@@ -41,6 +43,12 @@ class ClusterWarnings(Protocol):
     @property
     def unchecked_objectives(self) -> Sequence[ObjectiveSummary]:
         """The objectives that could be beyond their limit without a warning."""
+
+
+def obstacle_for(answers: ClusterWarnings, state: ExecutionState, experiment: ResolvedOrchestration) -> Obstacle | None:
+    """Return `find_obstacle` for the targets and the objectives of an experiment."""
+    objectives = {probe.objective for probe in experiment.steady_state if probe.objective is not None}
+    return find_obstacle(answers, select_nodes(state.nodes, experiment).names, objectives)
 
 
 def find_obstacle(answers: ClusterWarnings, targets: Collection[str], objectives: Collection[str]) -> Obstacle | None:
@@ -69,14 +77,14 @@ def should_wait(obstacle: Obstacle, schedule: Schedule, state: ExecutionState, n
     only just ended. A node leaves out its own faults, but not those at other nodes, whose effects it may warn about.
     """
     waited_seconds = (now_ms - schedule.next_due_ms) / 1000
-    if waited_seconds >= min(_MAX_WAIT_SECONDS, schedule.starting_deadline_seconds / 2):
+    if waited_seconds >= min(MAX_WAIT_SECONDS, schedule.starting_deadline_seconds / 2):
         return False
     if not isinstance(obstacle, InsightWarning) or obstacle.age_seconds > _MAX_WARNING_AGE_SECONDS:
         return True
     previous_task = next((firing.task for firing in reversed(schedule.firings) if firing.task), None)
     if previous_task is None or previous_task not in state.finished_tasks:
         return False
-    return now_ms - decode_summary(state.finished_tasks[previous_task]).ended_ms < 1000 * _MAX_WAIT_SECONDS
+    return now_ms - decode_summary(state.finished_tasks[previous_task]).ended_ms < 1000 * MAX_WAIT_SECONDS
 
 
 def describe_obstacle(obstacle: Obstacle) -> str:

@@ -1,4 +1,4 @@
-"""The cron scheduler, which starts the tasks of schedules when they are due."""
+"""The cron scheduler, which starts the tasks of schedules, and the runs of suites, when they are due."""
 
 from __future__ import annotations
 
@@ -6,17 +6,13 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from msgspec.structs import replace
-
-from raftchaos.cluster.state.probe_assignment import place_loopback_probes
-from raftchaos.cluster.state.targeting import select_nodes
-from raftchaos.cluster.state_machine.commands import FireSchedule
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state_machine.commands import FireSchedule, FireSuite
 from raftchaos.common.errors import ApiServerFailed, RaftchaosError
-from raftchaos.experiments.resolved import ResolvedOrchestration
-from raftchaos.experiments.schedules import Schedule, ScheduleTiming
+from raftchaos.experiments.schedules import AnySchedule, Schedule, ScheduleTiming
 from raftchaos.experiments.spec.cron import latest_due_ms, next_due_ms
-from raftchaos.leader.planning.objective_probes import resolve_objectives
-from raftchaos.leader.schedule_warnings import ClusterWarnings, describe_obstacle, find_obstacle, should_wait
+from raftchaos.leader.schedule_warnings import ClusterWarnings, describe_obstacle, obstacle_for, should_wait
+from raftchaos.leader.target_lookup import TargetResolver, look_up_targets
 from raftchaos.node.context import PeerContext
 from raftchaos.node.log_clock import MAX_DRIFT_SECONDS
 from raftchaos.node.wakeups import wait_for_event, watch_state
@@ -38,7 +34,7 @@ class Scheduler:
         peer: PeerContext,
         *,
         acting: Callable[[], bool],
-        resolve_pods: Callable[[ResolvedOrchestration], Awaitable[ResolvedOrchestration]],
+        resolve_pods: TargetResolver,
         ask_for_warnings: Callable[[], Awaitable[ClusterWarnings]],
     ) -> None:
         """Create the scheduler.
@@ -52,18 +48,16 @@ class Scheduler:
         self._is_active_leader = acting
         self._resolve_pods = resolve_pods
         self._ask_for_warnings = ask_for_warnings
-        # These hold the last problem logged for each schedule name, so that each problem is logged only once.
-        self._logged_invalid_timings: dict[str, ScheduleTiming] = {}
+        # These hold the problems that were logged for the schedules, so that each problem is logged only once.
+        self._logged_invalid_timings: set[tuple[str, ScheduleTiming]] = set()
         self._logged_pod_failures: dict[str, int] = {}
-        self._wake = watch_state(peer, lambda state: state.schedules)
+        self._wake = watch_state(peer, lambda state: state.schedules, lambda state: state.suites)
 
     async def run(self) -> None:
         """Fire due schedules until cancelled."""
         while True:
             now_ms = self._now_ms()
-            active_schedules = [
-                schedule for _, schedule in sorted(self._peer.state.schedules.items()) if not schedule.suspended
-            ]
+            active_schedules = _active_schedules(self._peer.state)
             if self._is_active_leader():
                 for schedule in active_schedules:
                     if _clock_was_set_back(schedule, now_ms) or 0 < schedule.next_due_ms <= now_ms:
@@ -79,7 +73,7 @@ class Scheduler:
     def _now_ms(self) -> int:
         return int(self._peer.clock.wall() * 1000)
 
-    async def _fire(self, schedule: Schedule) -> None:
+    async def _fire(self, schedule: AnySchedule) -> None:
         now_ms = self._now_ms()
         name = schedule.name
         deadline_seconds = schedule.starting_deadline_seconds
@@ -87,18 +81,19 @@ class Scheduler:
             next_ms = _next_firing_ms(schedule, now_ms)
             if _clock_was_set_back(schedule, now_ms):
                 # Only correct the due time. The command starts no task, because it carries no experiment.
-                await self._propose(FireSchedule(self._peer.state.term, name, schedule.next_due_ms, next_ms))
+                command_type = FireSchedule if isinstance(schedule, Schedule) else FireSuite
+                await self._propose(command_type(self._peer.state.term, name, schedule.next_due_ms, next_ms))
                 return
             last_due_ms = latest_due_ms(schedule.timing, schedule.next_due_ms, now_ms)
         # The peer that accepted the schedule may support a time zone or cron syntax that this peer does not.
         except (ValueError, KeyError) as error:
-            if self._logged_invalid_timings.get(name) != schedule.timing:
+            if (name, schedule.timing) not in self._logged_invalid_timings:
                 message = (
                     "this peer cannot compute when the schedule %s is due (%s); "
                     "the schedule will not fire until another peer leads"
                 )
                 LOGGER.error(message, name, error)
-            self._logged_invalid_timings[name] = schedule.timing
+            self._logged_invalid_timings.add((name, schedule.timing))
             return
         late_seconds = (now_ms - last_due_ms) / 1000
         skip_reason = (
@@ -106,12 +101,19 @@ class Scheduler:
             if late_seconds > deadline_seconds
             else ""
         )
+        if isinstance(schedule, Schedule):
+            await self._fire_experiment(schedule, next_ms, skip_reason)
+        else:  # Its run looks up the targets and their warnings for each experiment.
+            term = self._peer.state.term
+            await self._propose(FireSuite(term, name, schedule.next_due_ms, next_ms, last_due_ms, skip_reason))
+
+    async def _fire_experiment(self, schedule: Schedule, next_ms: int, skip_reason: str) -> None:
+        name = schedule.name
         orchestration = None
         try:
             if not skip_reason:
-                placed = place_loopback_probes(schedule.orchestration, self._peer.state.nodes)
-                with_objectives = resolve_objectives(placed, self._peer.state, now_ms)
-                orchestration = await self._resolve_pods(with_objectives)
+                state = self._peer.state
+                orchestration = await look_up_targets(schedule.orchestration, state, self._now_ms(), self._resolve_pods)
         # The Kubernetes API server may be restarting, so retry until the deadline.
         except ApiServerFailed as error:
             if self._logged_pod_failures.get(name) != schedule.next_due_ms:
@@ -121,9 +123,7 @@ class Scheduler:
         except RaftchaosError as error:
             skip_reason = error.message
         if orchestration is not None and not schedule.run_despite_warnings:
-            answers = await self._ask_for_warnings()
-            objectives = {probe.objective for probe in orchestration.steady_state if probe.objective is not None}
-            obstacle = find_obstacle(answers, select_nodes(self._peer.state.nodes, orchestration).names, objectives)
+            obstacle = obstacle_for(await self._ask_for_warnings(), self._peer.state, orchestration)
             if obstacle is not None:
                 if should_wait(obstacle, schedule, self._peer.state, self._now_ms()):
                     return
@@ -141,16 +141,23 @@ class Scheduler:
             )
         )
 
-    async def _propose(self, command: FireSchedule) -> None:
+    async def _propose(self, command: FireSchedule | FireSuite) -> None:
         try:
             result = (await self._peer.propose(command)).result
             if result.get("cannotStart"):
-                await self._peer.propose(replace(command, orchestration=None, reason=result["error"]))
+                skip = type(command)(command.term, command.name, command.at_ms, command.next_ms, reason=result["error"])
+                await self._peer.propose(skip)
         except RaftchaosError as error:  # The next iteration or the next leader retries.
             LOGGER.warning("the schedule %s is due, but could not start: %s", command.name, error.message)
 
 
-def _clock_was_set_back(schedule: Schedule, now_ms: int) -> bool:
+def _active_schedules(state: ClusterState) -> list[AnySchedule]:
+    schedules: list[AnySchedule] = [schedule for _, schedule in sorted(state.schedules.items())]
+    schedules += [saved.schedule for _, saved in sorted(state.suites.items()) if saved.schedule is not None]
+    return [schedule for schedule in schedules if not schedule.suspended]
+
+
+def _clock_was_set_back(schedule: AnySchedule, now_ms: int) -> bool:
     """Return whether the clock is now behind `planned_ms`, the time at which the schedule's due time was computed.
 
     If so, the due time came from a clock that was running ahead. It may be too late and must be computed again.
@@ -158,7 +165,7 @@ def _clock_was_set_back(schedule: Schedule, now_ms: int) -> bool:
     return schedule.planned_ms > now_ms + MAX_DRIFT_SECONDS * 1000
 
 
-def _next_firing_ms(schedule: Schedule, now_ms: int) -> int:
+def _next_firing_ms(schedule: AnySchedule, now_ms: int) -> int:
     """Return the next firing time that has not started a task yet.
 
     If the clock was set back, a firing time that has already started a task can lie in the future again.

@@ -39,7 +39,7 @@ class LogClock:
         """Return log time in seconds since the Unix epoch."""
         now = self._system_wall()
         boot_seconds = self.boot()
-        if self._machine.state.tasks:
+        if self._machine.state.has_unfinished_work:
             if self._boot_offset is not None and abs(now - boot_seconds - self._boot_offset) > MAX_DRIFT_SECONDS:
                 now = boot_seconds + self._boot_offset
             # Never return a time earlier than the newest timestamp in the log. The extra half millisecond guards

@@ -1458,7 +1458,7 @@ MUTANTS = (
     ),
     Mutant(
         "a schedule adds no fault to a node with a breach",
-        "leader.scheduler:Scheduler._fire",
+        "leader.scheduler:Scheduler._fire_experiment",
         "run_despite_warnings",
         "unit/leader/test_scheduler.py",
     ),

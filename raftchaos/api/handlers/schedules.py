@@ -28,7 +28,7 @@ from raftchaos.cluster.state_machine.commands import AddFreeze, DropFreeze, Drop
 from raftchaos.common.errors import Conflict, NotFound, UsageError
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.schema.api_body import EmptyBody
-from raftchaos.experiments.schedules import Freeze, Schedule, ScheduleTiming
+from raftchaos.experiments.schedules import AnySchedule, Freeze, Schedule, ScheduleTiming
 from raftchaos.experiments.spec.cron import next_due_ms
 from raftchaos.verdicts.results.tasks import ScheduleBody
 
@@ -154,7 +154,7 @@ def _find_schedule(schedules_by_name: dict[str, Schedule], request: web.Request)
 
 
 def _schedule_view(schedule: Schedule, state: ClusterState) -> ScheduleView:
-    upcoming = () if schedule.suspended else tuple(_upcoming_times(schedule))
+    upcoming = () if schedule.suspended else tuple(upcoming_times(schedule))
     firings = tuple(
         FiringView(firing.at_ms, firing.task, firing.reason, _task_outcome(state, firing.task))
         for firing in schedule.firings
@@ -162,7 +162,7 @@ def _schedule_view(schedule: Schedule, state: ClusterState) -> ScheduleView:
     return ScheduleView(
         name=schedule.name,
         description=schedule.orchestration.description,
-        when=_describe_timing(schedule.timing),
+        when=describe_timing(schedule.timing),
         time_zone=schedule.timing.time_zone,
         policy=schedule.policy,
         suspended=schedule.suspended,
@@ -181,7 +181,7 @@ def _task_outcome(state: ClusterState, task: str) -> str:
     return decode_summary(state.finished_tasks[task]).verdict if task in state.finished_tasks else ""
 
 
-def _upcoming_times(schedule: Schedule) -> Iterator[int]:
+def upcoming_times(schedule: AnySchedule) -> Iterator[int]:
     """Yield the next start times.
 
     For a schedule with random intervals (`mean_seconds`), yield only the first, to keep the others unpredictable.
@@ -194,7 +194,8 @@ def _upcoming_times(schedule: Schedule) -> Iterator[int]:
         due_ms = next_due_ms(schedule.timing, due_ms, schedule.name)
 
 
-def _describe_timing(timing: ScheduleTiming) -> str:
+def describe_timing(timing: ScheduleTiming) -> str:
+    """Return the cron expression of a timing, or else its description."""
     if timing.cron:
         return timing.cron
     if timing.at_ms:

@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from raftchaos.api.context import Context, compute_view, json_response, read_state
 from raftchaos.client.messages.table import CellView, Matrix, RunningCell
-from raftchaos.cluster.state.cells import CellResult, StoredCell
+from raftchaos.cluster.state.cells import StoredCell
 from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.dependency_table.cells import position_of
+from raftchaos.dependency_table.cells import past_result, position_of
 from raftchaos.experiments.statuses import TaskStatus
-from raftchaos.experiments.table_cells import CellOutcome, CellPosition, PastResult
+from raftchaos.experiments.table_cells import CellPosition
 
 
 async def table(context: Context, request: web.Request) -> web.StreamResponse:
@@ -39,16 +39,10 @@ def _cell_view(position: CellPosition, cell: StoredCell) -> CellView:
         namespace=cell.namespace or None,
         task=cell.task,
         acceptance=cell.definition.acceptance,
-        latest=_result_view(cell.history.latest),
-        conclusive=_result_view(cell.history.conclusive),
-        previous=_result_view(cell.history.previous),
+        latest=past_result(cell.history.latest),
+        conclusive=past_result(cell.history.conclusive),
+        previous=past_result(cell.history.previous),
         failing_since_ms=cell.history.failing_since_ms,
         run_started_ms=cell.definition.run_started_ms,
         source_digest=cell.definition.source_digest,
     )
-
-
-def _result_view(result: CellResult | None) -> PastResult | None:
-    if result is None or result.outcome not in tuple(CellOutcome):
-        return None
-    return PastResult(result.task, result.ended_ms, result.verdict, CellOutcome(result.outcome))

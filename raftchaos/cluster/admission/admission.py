@@ -17,7 +17,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.admission import capability
+from raftchaos.cluster.admission import capability, suite_space
 from raftchaos.cluster.state import results, targeting
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.objectives import catalog_bytes
@@ -94,9 +94,8 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
     A halt, a freeze or the limit on unfinished tasks causes an immediate refusal. Otherwise the result lists every
     reason for refusal, not only the first.
     """
-    if state.halted:
-        halt_reasons = "; ".join(state.halts[key].reason or key for key in sorted(state.halts))
-        return _refused_admission(results.HALTED, f"the cluster is halted: {halt_reasons}")
+    if halt_refusal := check_halts(state):
+        return Admission(refusals=(halt_refusal,))
     if freeze_refusal := check_freezes(state, wall_ms):
         return Admission(refusals=(freeze_refusal,))
     if len(state.tasks) >= limits.MAX_UNFINISHED_TASKS:
@@ -139,6 +138,14 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
     refusals += _check_capacity(state, reserved_bytes)
     only_lacks_capabilities = only_lacks_capabilities and refusals == capability_refusals
     return Admission(replace(task, reserved_bytes=reserved_bytes), tuple(refusals), only_lacks_capabilities)
+
+
+def check_halts(state: ClusterState) -> CommandResult | None:
+    """Return a refusal if the cluster is halted, and None otherwise."""
+    if not state.halted:
+        return None
+    halt_reasons = "; ".join(state.halts[key].reason or key for key in sorted(state.halts))
+    return results.refuse(results.HALTED, f"the cluster is halted: {halt_reasons}")
 
 
 def check_freezes(state: ClusterState, wall_ms: int) -> CommandResult | None:
@@ -283,7 +290,8 @@ def used_bytes(state: ClusterState) -> int:
     freeze_bytes = sum(len(pack(freeze)) for freeze in state.freezes.values())
     objective_bytes = sum(stored.max_bytes for stored in state.objectives.values())
     objective_bytes += sum(map(catalog_bytes, state.catalogs.values()))
-    return node_bytes + task_bytes + unreverted_run_bytes + schedule_bytes + freeze_bytes + objective_bytes
+    saved_bytes = schedule_bytes + freeze_bytes + objective_bytes + suite_space.used_bytes(state)
+    return node_bytes + task_bytes + unreverted_run_bytes + saved_bytes
 
 
 def free_bytes(state: ClusterState) -> int:

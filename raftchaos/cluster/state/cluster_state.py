@@ -15,8 +15,10 @@ from raftchaos.cluster.state.cells import CellKey, StoredCell
 from raftchaos.cluster.state.execution import ExecutionState
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
+from raftchaos.cluster.state.suite_runs import SuiteRun
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.schedules import Freeze, Schedule
+from raftchaos.experiments.suites import SavedSuite
 
 
 class HaltRecord(Record, frozen=True):
@@ -65,11 +67,25 @@ class ClusterState(ExecutionState, frozen=True):
     autopilot: AutopilotState = field(default_factory=AutopilotState)
     cells: dict[CellKey, StoredCell] = field(default_factory=dict)
     """The cells of the dependency table, beginning with the one that ran longest ago. Their size is limited."""
+    suites: dict[str, SavedSuite] = field(default_factory=dict)
+    suite_runs: dict[str, SuiteRun] = field(default_factory=dict)
+    """The unfinished suite runs by ID, in the order of their submission. Only the first may have begun."""
+    finished_suite_runs: dict[str, SuiteRun] = field(default_factory=dict)
+    """The latest finished suite runs by ID, oldest first."""
+
+    @property
+    def has_unfinished_work(self) -> bool:
+        """Whether a task or a suite run is unfinished, so that the time of the log must not jump."""
+        return bool(self.tasks or self.suite_runs)
 
     @property
     def halted(self) -> bool:
         """Whether a halt is in effect, in which case no task or run may start."""
         return bool(self.halts)
+
+    def find_suite_run(self, run_id: str) -> SuiteRun | None:
+        """Return an unfinished or a finished suite run, or None if the ID is unknown."""
+        return self.suite_runs.get(run_id) or self.finished_suite_runs.get(run_id)
 
     def revision_of(self, task: str) -> int:
         """Return the revision of an unfinished task, or 0 if no entry of this cluster's log has changed the task."""

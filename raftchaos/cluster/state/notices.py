@@ -10,6 +10,7 @@ from msgspec import Meta
 from raftchaos.common.records.record import Count, Record
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.suites import StopReason, SuiteOutcome
 
 
 class NoticeKind(StrEnum):
@@ -20,6 +21,16 @@ class NoticeKind(StrEnum):
     HALTED = "halted"
     VERDICT = "verdict"
     """A task has ended."""
+    SUITE_RUN_ENDED = "suiteRunEnded"
+
+
+class EndedSuiteRun(Record, frozen=True):
+    """The suite run that a notice is about. The cluster may have dropped the run by the time of the delivery."""
+
+    id: str
+    suite: str
+    stop_reason: StopReason | None
+    outcome: SuiteOutcome
 
 
 class Notice(Record, frozen=True):
@@ -38,7 +49,7 @@ class Notice(Record, frozen=True):
     run: str
     node: str
     status: str
-    """The new status of the run or task, or empty for a halt."""
+    """The new status of the run or task, or empty for a halt and for a suite run."""
     verdict: str
     reason: str
     """The reason for a halt, or the error of a failed revert. Empty for a verdict."""
@@ -53,6 +64,7 @@ class Notice(Record, frozen=True):
 
     None if every fault was reverted or dismissed, and for notices other than verdicts.
     """
+    suite_run: EndedSuiteRun | None = None
 
     @property
     def position(self) -> tuple[int, int]:

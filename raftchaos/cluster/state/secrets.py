@@ -1,7 +1,7 @@
 """The public form of an experiment and of its task, without the secret values that were inserted into it.
 
-The invariant: a secret value is only in the `orchestration` of a schedule or of an unfinished task, because the nodes
-need it there. Whatever is shown or saved is made from `without_secrets`, or has passed `concealer_of`.
+The invariant: a secret value is only in the experiments of a schedule, a saved suite, or an unfinished task or suite
+run, because the nodes need it. Whatever is shown or saved is made from `without_secrets`, or has passed `concealer_of`.
 
 A value that selects something, such as a proxy or a node, stays visible in that place: the cluster lists these names.
 """

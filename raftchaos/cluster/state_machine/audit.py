@@ -7,6 +7,7 @@ it produces no record. Records contain no secrets, no hashes of secrets, and no 
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -16,9 +17,10 @@ from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.commands import Command
 from raftchaos.common.identity.callers import Caller
-from raftchaos.common.records.record import to_plain
+from raftchaos.common.records.record import pack, to_plain
 from raftchaos.common.schema.api_body import ApiObject
 from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.suites import ResolvedSuite
 from raftchaos.raft.replicated_log import CommittedEntry
 
 ACCEPTED: Final = "ok"
@@ -107,6 +109,12 @@ def summarize_command(command: Command) -> dict[str, Any]:
     if isinstance(command, commands.SaveSchedule):
         summary = _summarize_experiment(command.schedule.orchestration)
         return {"schedule": _truncate({**to_plain(command.schedule), "orchestration": summary})}
+    if isinstance(command, commands.SaveSuite):
+        schedule = _truncate(to_plain(command.saved.schedule))
+        return {"suite": _summarize_suite(command.saved.suite), "schedule": schedule}
+    if isinstance(command, commands.SubmitSuiteRun):
+        options = _truncate(to_plain(command.options))
+        return {"id": _truncate(command.id), "suite": _summarize_suite(command.suite), "options": options}
     if isinstance(command, commands.SaveObjectives):
         # One more level shows the names of the secrets that each query uses.
         return {name: _truncate(value, _MAX_DEPTH + 1) for name, value in to_plain(command).items()}
@@ -121,6 +129,15 @@ def _summarize_experiment(experiment: ResolvedOrchestration) -> dict[str, Any]:
         "mode": experiment.mode,
         "steps": len(experiment.steps),
         "sha256": experiment.digest,
+    }
+
+
+def _summarize_suite(suite: ResolvedSuite) -> dict[str, Any]:
+    return {
+        "name": suite.name,
+        "experiments": len(suite.experiments),
+        "mayRestartServices": suite.may_restart_services,
+        "sha256": hashlib.sha256(pack(suite)).hexdigest(),
     }
 
 

@@ -31,6 +31,14 @@ from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation
 from raftchaos.cluster.state.objectives import ObjectiveAccess
 from raftchaos.cluster.state.redirects import SwitchOutcome
 from raftchaos.cluster.state.runs import Survival
+from raftchaos.cluster.state.suite_runs import (
+    Attempt,
+    Comparison,
+    EntryHistory,
+    EntryResult,
+    KeptResult,
+    SuiteRunOptions,
+)
 from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.common.identity.callers import Caller
@@ -43,6 +51,7 @@ from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
 from raftchaos.experiments.resolved import HookAt, ResolvedOrchestration
 from raftchaos.experiments.schedules import EpochMs, Freeze, Schedule
+from raftchaos.experiments.suites import ResolvedSuite, SavedSuite, StopReason, SuiteOutcome
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.measurements.probe_failures import ProbeFailure
@@ -53,6 +62,7 @@ VERSION = 18
 FIRST_RELEASE = "0.4.0"
 """The oldest release whose peers can be in a cluster with this one. All later ones support its commands."""
 
+_SUITES_RELEASE: Final = "0.5.0"
 _NO_CALLER: Final = Raw(record.pack(None))
 
 
@@ -444,6 +454,150 @@ class FireSchedule(LeaderCommand, frozen=True):
     orchestration: ResolvedOrchestration | None = None
     """The experiment to start, with its target pods looked up again for this occasion."""
     reason: str = ""
+
+
+class SaveSuite(Command, frozen=True):
+    """Add a suite, or replace the one with the same name and keep its history."""
+
+    min_release = _SUITES_RELEASE
+
+    saved: SavedSuite
+
+
+class SuspendSuite(Command, frozen=True):
+    """Suspend the schedule of a suite, or resume it, like `SuspendSchedule`."""
+
+    min_release = _SUITES_RELEASE
+
+    name: str
+    suspended: bool
+    next_ms: EpochMs
+
+
+class DropSuite(Command, frozen=True):
+    """Delete a suite. Runs that it has started continue."""
+
+    min_release = _SUITES_RELEASE
+
+    name: str
+
+
+class FireSuite(LeaderCommand, frozen=True):
+    """Start a run of a suite that was due at `at_ms`, and make the suite due again at `next_ms`.
+
+    As with `FireSchedule`, a `reason` skips the firing. With neither that nor `start_ms`, only the due time changes.
+    """
+
+    min_release = _SUITES_RELEASE
+
+    name: str
+    at_ms: EpochMs
+    next_ms: EpochMs
+    start_ms: EpochMs | None = None
+    """The latest due time that has passed, from which the time window counts."""
+    reason: str = ""
+
+
+class SubmitSuiteRun(Command, frozen=True):
+    """Accept a run of a suite without saving the suite. The submitter chooses `id`, which deduplicates the request."""
+
+    min_release = _SUITES_RELEASE
+
+    id: str
+    suite: ResolvedSuite
+    options: SuiteRunOptions = SuiteRunOptions()
+
+
+class StartSavedSuite(Command, frozen=True):
+    """Accept a run of the saved suite `name`, like `SubmitSuiteRun`."""
+
+    min_release = _SUITES_RELEASE
+
+    id: str
+    name: str
+    options: SuiteRunOptions = SuiteRunOptions()
+
+
+class RenewSuiteRun(Command, frozen=True):
+    """Renew the lease of an attended suite run."""
+
+    min_release = _SUITES_RELEASE
+
+    id: str
+
+
+class CancelSuiteRun(Command, frozen=True):
+    """Let a suite run start no further task, and cancel its current one unless `keeps_task` is set."""
+
+    min_release = _SUITES_RELEASE
+
+    id: str
+    reason: str = ""
+    keeps_task: bool = False
+
+
+class BeginSuiteRun(LeaderCommand, frozen=True):
+    """Record how a suite differs from the running system, and what the cluster knows of each of its experiments."""
+
+    min_release = _SUITES_RELEASE
+
+    id: str
+    histories: tuple[EntryHistory, ...]
+    comparison: Comparison | None
+    resumed_run: str | None = None
+    kept: tuple[KeptResult, ...] = ()
+    """The results to take over from `resumed_run`."""
+
+
+class StartSuiteTask(LeaderCommand, frozen=True):
+    """Submit the task of a suite run's next attempt. A second command for the same attempt is refused."""
+
+    min_release = _SUITES_RELEASE
+
+    id: str
+    attempt: Attempt
+    orchestration: ResolvedOrchestration
+    """The experiment, with its services and pods looked up for this occasion."""
+
+
+class RefuseSuiteTask(LeaderCommand, frozen=True):
+    """Use up a suite run's next attempt, because its task cannot start."""
+
+    min_release = _SUITES_RELEASE
+
+    id: str
+    attempt: Attempt
+    reason: str
+
+
+class RecordSuiteResult(LeaderCommand, frozen=True):
+    """Store the result of a suite run's current task."""
+
+    min_release = _SUITES_RELEASE
+
+    id: str
+    result: EntryResult
+
+
+class StopSuiteRun(LeaderCommand, frozen=True):
+    """Let a suite run start no further task, and cancel its current one with `message` as the reason."""
+
+    min_release = _SUITES_RELEASE
+
+    id: str
+    reason: StopReason
+    message: str = ""
+
+
+class FinishSuiteRun(LeaderCommand, frozen=True):
+    """Move a suite run to the history, with the outcome that the leader has computed."""
+
+    min_release = _SUITES_RELEASE
+
+    id: str
+    outcome: SuiteOutcome
+    stop_reason: StopReason | None = None
+    """The reason from which the outcome was computed. The command is refused if the run has another."""
 
 
 class AddFreeze(Command, frozen=True):

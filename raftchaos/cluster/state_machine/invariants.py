@@ -17,8 +17,10 @@ from raftchaos.cluster.state.objectives import MAX_CANDIDATES, is_live
 from raftchaos.cluster.state.progress import Progress, slot_of
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.runs import ANY_NODE, Run
+from raftchaos.cluster.state.suite_runs import MAX_FINISHED_SUITE_RUNS, MAX_SUITES, MAX_UNFINISHED_SUITE_RUNS
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.common import limits
+from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.statuses import CoordinationMode, TaskStatus
 
@@ -34,13 +36,14 @@ def check(state: ClusterState) -> list[str]:
         *_check_tasks(state),
         *_check_halts(state),
         *_check_objectives(state),
+        *_check_suite_runs(state),
         *_check_sizes(state),
     ]
 
 
 def check_integrity(state: ClusterState) -> list[str]:
     """Return a message for each inconsistent key or dangling reference. A snapshot with such a defect is rejected."""
-    return [*_check_keys(state), *_check_references(state)]
+    return [*_check_keys(state), *_check_references(state), *_check_suite_entries(state)]
 
 
 def _check_keys(state: ClusterState) -> Iterator[str]:
@@ -51,6 +54,8 @@ def _check_keys(state: ClusterState) -> Iterator[str]:
         ("unreverted run", {key: record.id for key, record in state.unreverted_runs.items()}),
         ("halt", {key: record.id for key, record in state.halts.items()}),
         ("schedule", {key: schedule.name for key, schedule in state.schedules.items()}),
+        ("suite", {key: saved.name for key, saved in state.suites.items()}),
+        ("suite run", {key: run.id for key, run in (state.suite_runs | state.finished_suite_runs).items()}),
         ("freeze", {key: freeze.id for key, freeze in state.freezes.items()}),
         ("objective", {key: stored.name for key, stored in state.objectives.items()}),
     )
@@ -215,6 +220,32 @@ def _check_objectives(state: ClusterState) -> Iterator[str]:
             yield f"the objective {name} is on {stored.node}, which cannot query it"
 
 
+def _check_suite_entries(state: ClusterState) -> Iterator[str]:
+    for run in state.suite_runs.values():
+        names = [entry.experiment for entry in run.entries]
+        if run.suite is None or names != [experiment.name for experiment in run.suite.experiments]:
+            yield f"the entries of the suite run {run.id} are not those of its suite"
+        if run.current is not None and run.current.experiment not in names:
+            yield f"the current attempt of the suite run {run.id} has no entry"
+        if run.outcome is not None or run.id in state.finished_suite_runs:
+            yield f"the suite run {run.id} is both unfinished and finished"
+    for run in state.finished_suite_runs.values():
+        if run.outcome is None or run.suite is not None or run.current is not None:
+            yield f"the suite run {run.id} is listed as finished, but is {run.status} or has kept its experiments"
+
+
+def _check_suite_runs(state: ClusterState) -> Iterator[str]:
+    """Check that suite runs take turns, stop with a halt, and stay within their space."""
+    for position, run in enumerate(state.suite_runs.values()):
+        if position > 0 and run.began_ms is not None:
+            yield f"the suite run {run.id} has begun before an earlier one has finished"
+        if state.halted and run.stop_reason is None:
+            yield f"the cluster is halted and the suite run {run.id} is {run.status}"
+    for run in (*state.suite_runs.values(), *state.finished_suite_runs.values()):
+        if len(pack(run)) > run.reserved_bytes:
+            yield f"the suite run {run.id} takes {len(pack(run))} bytes, but has reserved {run.reserved_bytes}"
+
+
 def _check_sizes(state: ClusterState) -> Iterator[str]:
     bounds = (
         ("nodes", len(state.nodes), limits.MAX_NODES),
@@ -222,6 +253,9 @@ def _check_sizes(state: ClusterState) -> Iterator[str]:
         ("finished tasks", len(state.finished_tasks), limits.MAX_FINISHED_TASKS),
         ("forgotten tasks", len(state.retired_task_hashes), limits.MAX_RETIRED_TASK_IDS),
         ("objectives", len(state.objectives), limits.MAX_CLUSTER_OBJECTIVES),
+        ("suites", len(state.suites), MAX_SUITES),
+        ("unfinished suite runs", len(state.suite_runs), MAX_UNFINISHED_SUITE_RUNS),
+        ("finished suite runs", len(state.finished_suite_runs), MAX_FINISHED_SUITE_RUNS),
         ("halts", len(state.halts), limits.MAX_ACTIVE_HALTS),
         ("lifted halts", len(state.lifted_halts), limits.MAX_LIFTED_HALTS),
         # Expired tokens are kept too, up to the same limit as unexpired ones.

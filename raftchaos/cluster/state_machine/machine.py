@@ -79,7 +79,7 @@ class ReplicatedState:
             # The restored snapshot already includes this entry.
             unknown_outcome = results.refuse(results.OUTCOME_UNKNOWN, f"the log entry {entry.index} was applied before")
             return unknown_outcome if cached_result is None else {**cached_result, "repeated": True}
-        if self.state.tasks:  # A new leader's clock may be slightly behind its predecessor's.
+        if self.state.has_unfinished_work:  # A new leader's clock may be slightly behind its predecessor's.
             entry = entry._replace(wall_ms=max(entry.wall_ms, self.wall_ms))
         self.wall_ms = entry.wall_ms
         try:

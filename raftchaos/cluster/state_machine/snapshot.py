@@ -24,6 +24,7 @@ from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.runs import Run, UnrevertedRun
+from raftchaos.cluster.state.suite_runs import SuiteRun
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine.invariants import check_integrity
 from raftchaos.common import limits
@@ -34,6 +35,7 @@ from raftchaos.common.records.record import Count, Record
 from raftchaos.common.records.record import pack as pack_record
 from raftchaos.common.records.record import unpack as unpack_record
 from raftchaos.experiments.schedules import Freeze, Schedule
+from raftchaos.experiments.suites import SavedSuite
 
 MAGIC: Final = "raftchaos-state"
 VERSION: Final = 18
@@ -122,6 +124,9 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     cells: tuple[StoredCell, ...] = ()
     catalogs: dict[str, Catalog] = field(default_factory=dict)
     damage: tuple[StoredDamage, ...] = ()
+    suites: tuple[SavedSuite, ...] = ()
+    suite_runs: tuple[SuiteRun, ...] = ()
+    finished_suite_runs: tuple[SuiteRun, ...] = ()
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -168,6 +173,9 @@ def pack(snapshot: Snapshot) -> bytes:
             autopilot=state.autopilot,
             cells=tuple(state.cells.values()),
             damage=_values_sorted_by_key(state.damage),
+            suites=_values_sorted_by_key(state.suites),
+            suite_runs=tuple(state.suite_runs.values()),
+            finished_suite_runs=tuple(state.finished_suite_runs.values()),
         )
     )
 
@@ -258,6 +266,9 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         autopilot=stored.autopilot,
         cells=_index_by("key", stored.cells),
         damage=_index_by("key", stored.damage),
+        suites=_index_by("name", stored.suites),
+        suite_runs=_index_by("id", stored.suite_runs),
+        finished_suite_runs=_index_by("id", stored.finished_suite_runs),
     )
     requests = ResultCache(stored.older_results, stored.younger_results)
     return Snapshot(stored.applied_index, state, requests, stored.last_audited_index, stored.wall_ms)

@@ -1,4 +1,4 @@
-"""The kinds of document that users write: ChaosOrchestration, ChaosScenario and Application.
+"""The kinds of document that users write: ChaosOrchestration, ChaosScenario, ChaosSuite and Application.
 
 Validation, error messages and JSON schemas are all derived from these classes. Use
 `raftchaos.experiments.validation.loader` to parse a document: it reports all problems at once, with their locations.
@@ -24,6 +24,7 @@ from raftchaos.experiments.spec.safety import Safety
 from raftchaos.experiments.spec.schedule import ScheduleField
 from raftchaos.experiments.spec.steady_state import Probe
 from raftchaos.experiments.spec.steps import ScenarioFault, Step
+from raftchaos.experiments.spec.suite import SuiteSpec
 from raftchaos.experiments.spec.targets import TargetNodes, TargetPods, TargetService, validate_pod_targets
 from raftchaos.experiments.spec.variables import VARIABLE_RULE, is_variable_name, validate_has_value
 from raftchaos.faults.spec.resolved import MAX_SEED
@@ -192,6 +193,15 @@ class ChaosScenario(SpecModel):
     spec: Annotated[ScenarioSpec, "Faults that are injected together."]
 
 
+class ChaosSuite(SpecModel):
+    """A set of experiments that the cluster runs one after another, and reports as one table."""
+
+    api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the document format: raftchaos.io/v1."]
+    kind: Annotated[Literal["ChaosSuite"], "Kind of the document."]
+    metadata: Annotated[Metadata, "Name and labels of the document."]
+    spec: Annotated[SuiteSpec, "The experiments, and when they run."] = SuiteSpec()
+
+
 class Application(SpecModel):
     """The application under test, which is described once for all experiments of a project."""
 
@@ -201,11 +211,12 @@ class Application(SpecModel):
     spec: Annotated[ApplicationSpec, "The application's address, login and requests."]
 
 
-DocumentModel = ChaosOrchestration | ChaosScenario | Application
+DocumentModel = ChaosOrchestration | ChaosScenario | ChaosSuite | Application
 
 DOCUMENT_KINDS: Final[dict[str, type[DocumentModel]]] = {
     "ChaosOrchestration": ChaosOrchestration,
     "ChaosScenario": ChaosScenario,
+    "ChaosSuite": ChaosSuite,
     "Application": Application,
 }
 """The model class for each value of `kind`."""

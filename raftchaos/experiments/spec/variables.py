@@ -81,6 +81,9 @@ def validate_has_value(value: Any) -> Violation | None:
 def apply_overrides(data: Any, overrides: VariableOverrides) -> Any:
     """Return a document whose variables have the values from the user's settings and environment, where given."""
     spec = data.get("spec") if isinstance(data, Mapping) else None
+    if isinstance(spec, Mapping) and data.get("kind") == "ChaosSuite" and isinstance(spec.get("experiments"), list):
+        members = [apply_overrides(member, overrides) for member in spec["experiments"]]
+        return {**data, "spec": {**spec, "experiments": members}}
     if not isinstance(spec, Mapping) or not isinstance(variables := spec.get("variables"), Mapping):
         return data
     values = {

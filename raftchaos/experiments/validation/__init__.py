@@ -16,6 +16,7 @@ collected problems.
 - `probes` resolves probes and hooks, and checks assertions.
 - `steps` handles conditions, nested experiments and pod targets, and `step_variants` ramps and searches.
 - `cell` checks the annotations that give an experiment a cell of the dependency table.
+- `suite` validates a ChaosSuite with the experiments in it.
 - `secrets` finds the secret values, and refuses those that could not be kept.
 - `default_pods` supplies the default target in a Kubernetes resource.
 - `unsupported_formats` recognizes the documents of other chaos tools.

@@ -146,7 +146,10 @@ def check_structure(data: object, origin: Origin, problems: Problems, prefix: Pa
             problems.add(origin, (*prefix, "apiVersion"), actual, InvalidValue(API_VERSION))
         return None
     model_class = DOCUMENT_KINDS[kind]
-    rendered_data, origin = render_document(data, origin, problems, prefix)
+    if kind == "ChaosSuite":  # The expressions in it belong to its experiments, each of which has its own variables.
+        rendered_data = dict(data)
+    else:
+        rendered_data, origin = render_document(data, origin, problems, prefix)
     model = parse_model(model_class, rendered_data, partial(problems.add, origin), prefix)
     if model is not None:
         # A null value is an error in `targetNodes` and `safety`. Elsewhere, it is equivalent to an absent field.

@@ -34,10 +34,11 @@ from raftchaos.common.schema.violations import InvalidSyntax, InvalidValue, Miss
 from raftchaos.common.schema.yaml_loader import RawDocument, read_yaml, validate_with_typed_text
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import Schedule
-from raftchaos.experiments.spec.documents import ChaosOrchestration
+from raftchaos.experiments.spec.documents import ChaosOrchestration, ChaosSuite
 from raftchaos.experiments.spec.schedule import ScheduleSpec
 from raftchaos.experiments.spec.variables import FROM_ENVIRONMENT_KEY, VariableOverrides, apply_overrides
 from raftchaos.experiments.statuses import ConcurrencyPolicy
+from raftchaos.experiments.suites import SavedSuite
 from raftchaos.experiments.validation.application import (
     expand_references,
     experiment_spec,
@@ -46,6 +47,7 @@ from raftchaos.experiments.validation.application import (
 )
 from raftchaos.experiments.validation.document import Document, check_structure, resolve_documents
 from raftchaos.experiments.validation.steps import nested_experiment_names
+from raftchaos.experiments.validation.suite import resolve_suite
 
 __all__ = [
     "ApplicationFiles",
@@ -55,6 +57,7 @@ __all__ = [
     "load_files",
     "parse_schedule",
     "parse_submission",
+    "parse_suite",
     "resolve",
 ]
 
@@ -153,6 +156,10 @@ def _load_and_validate(
     )
     documents = [document for document in checked_documents if document is not None]
     resolve_documents(documents, problems)
+    for document in documents:
+        # The suite of a folder gets its experiments only when it is submitted.
+        if isinstance(document.model, ChaosSuite) and document.model.spec.experiments:
+            resolve_suite(document, problems)
     # Errors list the files in the order in which they were given, followed by the applications that they refer to.
     positions = {source: position for position, (source, _) in enumerate(files)}
     problems.recorded.sort(key=lambda problem: positions.get(problem.file, len(files)))
@@ -265,6 +272,20 @@ def parse_submission(document: object, source: str, scenarios: Sequence[object] 
     problems.recorded[:] = Concealer.masking(secrets).conceal(problems.recorded)
     problems.raise_if_any()
     return resolved[0]
+
+
+def parse_suite(document: object, source: str) -> SavedSuite:
+    """Resolve a ChaosSuite that was submitted as data, with its experiments inline. Its next due time is not set yet.
+
+    Raises:
+        InvalidDocument: The suite or one of its documents is invalid. The problems have paths but no lines.
+    """
+    problems = Problems()
+    suite_document = _parse_document(document, Origin(source), problems, (), "ChaosSuite")
+    saved = None if suite_document is None else resolve_suite(suite_document, problems)
+    problems.raise_if_any()
+    assert saved is not None
+    return saved
 
 
 class ScheduleRequest(NamedTuple):

@@ -33,6 +33,9 @@ def describe_notice(notice: Notice) -> str:
     actor_suffix = f" by {notice.caller_name}" if notice.caller_name else ""
     if notice.kind == NoticeKind.REVERT_FAILED:
         return f"The fault of run {notice.run} on {notice.node} could not be reverted{reason_suffix}"
+    if (run := notice.suite_run) is not None:
+        counts = run.outcome.counts
+        return f"The run {run.id} of {run.suite} has ended: {counts.passed} of {counts.applicable} cells passed"
     if notice.kind == NoticeKind.HALTED:
         return f"The cluster was halted from {notice.node}{actor_suffix}{reason_suffix}"
     outcome = f"Task {notice.task} has ended: {notice.status}, verdict {notice.verdict}{reason_suffix}"

@@ -1,7 +1,8 @@
-"""Tracks the secret values of tasks and schedules, which this peer hides in its log and its traffic statistics."""
+"""Tracks the secret values of all stored experiments, which this peer hides in its log and its traffic statistics."""
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Callable, Collection
 from typing import Final
 
@@ -19,18 +20,22 @@ class KnownSecrets:
     def __init__(self, machine: ReplicatedState, hide_in_traffic: Callable[[Collection[str]], None]) -> None:
         self._machine = machine
         self._hide_in_traffic = hide_in_traffic
-        self._last_inputs: tuple[object, object] = None, None
+        self._last_inputs: tuple[object, ...] = ()
         self._values: list[str] = []
         self.refresh()
 
     def refresh(self) -> None:
-        """Hide the values of new tasks and schedules too. Call this whenever the state has changed."""
+        """Hide the values of new tasks, schedules and suites too. Call this whenever the state has changed."""
         state = self._machine.state
-        if self._last_inputs[0] is state.tasks and self._last_inputs[1] is state.schedules:
+        inputs = state.tasks, state.schedules, state.suites, state.suite_runs
+        if self._last_inputs and all(map(operator.is_, inputs, self._last_inputs, strict=True)):
             return
-        self._last_inputs = state.tasks, state.schedules
+        self._last_inputs = inputs
         experiments = [task.orchestration for task in state.tasks.values()]
         experiments += [schedule.orchestration for schedule in state.schedules.values()]
+        experiments += [experiment for saved in state.suites.values() for experiment in saved.suite.experiments]
+        for run in state.suite_runs.values():
+            experiments += run.suite.experiments if run.suite else ()
         current_values = {value for experiment in experiments for value in experiment.secret_values}
         if current_values.issubset(self._values):
             return

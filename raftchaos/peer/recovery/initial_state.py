@@ -16,7 +16,7 @@ from raftchaos.cluster.state.progress import Progress
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
 from raftchaos.cluster.state_machine import commands, snapshot
-from raftchaos.cluster.state_machine.apply import objectives, outbox, reverts
+from raftchaos.cluster.state_machine.apply import objectives, outbox, reverts, suite_runs
 from raftchaos.cluster.state_machine.apply.tasks import finish, stop_redirects, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
@@ -25,6 +25,7 @@ from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.reasons.execution import RestoredFromBackup
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.experiments.suites import StopReason
 from raftchaos.leader.planning.ending import summarize
 from raftchaos.verdicts.assembly.summarizing import fit_summary
 
@@ -49,6 +50,10 @@ class RestoredState:
     """The names of the secret values that the backup has left out, for each schedule that needs some."""
     unconfirmed_faults: tuple[UnconfirmedFault, ...]
     """The faults that may have been active at the time of the backup."""
+    suspended_suites: tuple[str, ...]
+    """The names of the suites whose schedules were active."""
+    missing_suite_secrets: dict[str, list[str]]
+    """The same as `missing_secrets`, for each suite that needs some."""
 
 
 def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
@@ -58,9 +63,9 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     already ending with another status. The finished tasks, the results of cells, the halts in effect and the IDs of
     earlier tasks are kept. The audit trail continues from the position that the backup records.
 
-    Faults whose revert the backup does not show stay listed, as those of removed nodes. Schedules are suspended,
-    because the new cluster would otherwise inject faults before anyone has looked at it. Objectives only read, so
-    they continue, except for those that were saved with a token.
+    Faults whose revert the backup does not show stay listed, as those of removed nodes. Schedules are suspended and
+    suite runs stopped, because the new cluster would otherwise inject faults before anyone has looked at it. Objectives
+    only read, so they continue, except for those that were saved with a token.
 
     Raises:
         ValueError: If the snapshot is invalid.
@@ -81,6 +86,8 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     schedule_names = tuple(sorted(name for name, schedule in transaction.schedules.items() if not schedule.suspended))
     for name in schedule_names:
         transaction.schedules.put(name, replace(transaction.schedules[name], suspended=True))
+    suite_names = _suspend_suites(transaction)
+    suite_runs.stop_all(transaction, StopReason.RESTORED)
     outbox.drop_unknown_receivers(transaction)
     # The new cluster has no term and no leader yet.
     transaction.leadership = (0, "", 0)
@@ -101,7 +108,23 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
             if schedule.orchestration.missing_secrets
         },
         unconfirmed_faults=unconfirmed_faults(state),
+        suspended_suites=suite_names,
+        missing_suite_secrets={
+            name: saved.suite.missing_secrets
+            for name, saved in sorted(state.suites.items())
+            if saved.suite.missing_secrets
+        },
     )
+
+
+def _suspend_suites(transaction: Transaction) -> tuple[str, ...]:
+    """Suspend the active schedules of suites, and return the names of those suites."""
+    names = []
+    for name, saved in sorted(transaction.suites.items()):
+        if saved.schedule is not None and not saved.schedule.suspended:
+            transaction.suites.put(name, replace(saved, schedule=replace(saved.schedule, suspended=True)))
+            names.append(name)
+    return tuple(names)
 
 
 def _halt_task(transaction: Transaction, task_id: str) -> None:

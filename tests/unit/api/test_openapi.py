@@ -33,6 +33,8 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
     """Return the path parameter and the body for each JSON route, in an order in which all requests succeed."""
     request = {"name": "ci", "role": "viewer"}
     name = document["metadata"]["name"]
+    suite_spec = {"experiments": [document], "schedule": "0 2 * * 1"}
+    suite = {**document, "kind": "ChaosSuite", "metadata": {"name": "weekly"}, "spec": suite_spec}
     return {
         ("POST", "/proxies"): ("", PROXY),
         ("GET", "/proxies"): ("", None),
@@ -74,6 +76,18 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("GET", "/schedules"): ("", None),
         ("GET", "/schedules/{name}"): (name, None),
         ("DELETE", "/schedules/{name}"): (name, None),
+        ("POST", "/suites"): ("", {"document": suite}),
+        ("POST", "/suites/{name}/suspend"): ("weekly", None),
+        ("POST", "/suites/{name}/resume"): ("weekly", None),
+        ("POST", "/suites/{name}/start"): ("weekly", {"resume": True}),
+        ("POST", "/suite-runs"): ("", {"document": suite, "id": "once", "attended": True}),
+        ("POST", "/suite-runs/{id}/renew"): ("once", None),
+        ("POST", "/suite-runs/{id}/cancel"): ("once", {"keepTask": True}),
+        ("GET", "/suite-runs"): ("?suite=weekly", None),
+        ("GET", "/suite-runs/{id}"): ("once", None),
+        ("GET", "/suites"): ("", None),
+        ("GET", "/suites/{name}"): ("weekly", None),
+        ("DELETE", "/suites/{name}"): ("weekly", None),
         ("GET", "/templates"): ("", None),
         ("POST", "/freezes"): ("", {"fromMs": 0, "toMs": 4_000_000_000_000, "id": "sale"}),
         ("GET", "/freezes"): ("", None),

@@ -9,6 +9,7 @@ from raftchaos.cluster.state import results, run_reasons
 from raftchaos.cluster.state.cluster_state import HaltRecord
 from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.apply import suite_runs
 from raftchaos.cluster.state_machine.apply.tasks import stop_redirects, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common import limits
@@ -17,12 +18,13 @@ from raftchaos.common.text import clip
 from raftchaos.experiments.reasons.execution import HaltRequested
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.experiments.suites import StopReason
 
 _MAX_LISTED_HALTS = 20  # Command results are cached in the replicated state, so they must stay small.
 
 
 def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
-    """Halt the cluster and begin to end all tasks.
+    """Halt the cluster and begin to end all tasks and suite runs.
 
     The command changes nothing if a halt with the same ID is in effect or has already been lifted.
     """
@@ -46,6 +48,7 @@ def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
         if task.status is not TaskStatus.REVERTING:
             wind_down(transaction, task, command.kind, TaskStatus.HALTED, explanation, run_reasons.HALTED)
         stop_redirects(transaction, task_id, command.kind)  # An aborted task still has them.
+    suite_runs.stop_all(transaction, StopReason.HALTED)
     return results.ok(id=command.id)
 
 

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state.notices import Notice, NoticeKind
+from raftchaos.cluster.state.notices import EndedSuiteRun, Notice, NoticeKind
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.results import CommandResult, ok
 from raftchaos.cluster.state.unconfirmed import left_behind, node_names
@@ -51,6 +51,8 @@ def enqueue_notices(transaction: Transaction) -> None:
         if kind is NoticeKind.VERDICT:
             unconfirmed_nodes = _unconfirmed_nodes(transaction, event.task)
             notice = replace(notice, explanation=event.data["reason"], unconfirmed_nodes=unconfirmed_nodes)
+        elif kind is NoticeKind.SUITE_RUN_ENDED:
+            notice = replace(notice, suite_run=_ended_suite_run(transaction, event.data["suiteRun"]))
         transaction.notices.put(notice.id, notice)
     while len(transaction.notices) > limits.MAX_PENDING_NOTICES:
         transaction.notices.drop(next(iter(transaction.notices)))
@@ -88,11 +90,19 @@ def _set_waiting(transaction: Transaction, notice: Notice, waiting: tuple[str, .
 def _notice_kind(event: Event) -> NoticeKind | None:
     if event.type is EventType.HALTED:
         return NoticeKind.HALTED
+    if event.type is EventType.SUITE_RUN_ENDED:
+        return NoticeKind.SUITE_RUN_ENDED
     if event.type is EventType.RUN_STATUS:
         revert_failed = str(RunStatus.REVERT_FAILED)
         has_just_failed = event.data["to"] == revert_failed and event.data["from"] != revert_failed
         return NoticeKind.REVERT_FAILED if has_just_failed else None
     return NoticeKind.VERDICT if event.type is EventType.TASK_STATUS and "verdict" in event.data else None
+
+
+def _ended_suite_run(transaction: Transaction, run_id: str) -> EndedSuiteRun:
+    run = transaction.finished_suite_runs[run_id]
+    assert run.outcome is not None
+    return EndedSuiteRun(run.id, run.name, run.stop_reason, run.outcome)
 
 
 def _unconfirmed_nodes(transaction: Transaction, task: str) -> NameSample | None:
@@ -111,9 +121,9 @@ def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Not
         task=event.task,
         run=event.run,
         node=event.node,
-        status="" if kind is NoticeKind.HALTED else str(data["to"]),
+        status=str(data.get("to", "")),
         verdict=str(data.get("verdict", "")),
-        reason="" if kind is NoticeKind.VERDICT else data["reason"],
+        reason="" if kind is NoticeKind.VERDICT else data.get("reason", ""),
         caller_name=clip(str(data.get("by", {}).get("name", "")), limits.MAX_NAME_LENGTH),
         pending_receivers=names,
     )

@@ -18,7 +18,7 @@ from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply.access import is_token_valid
 from raftchaos.cluster.state_machine.apply.damage import forget_repaired
-from raftchaos.cluster.state_machine.apply.tasks import submit_task, wind_down
+from raftchaos.cluster.state_machine.apply.tasks import Submitter, submit_task, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common import limits
 from raftchaos.common.events import EventType
@@ -27,7 +27,7 @@ from raftchaos.common.identity.callers import Caller
 from raftchaos.common.text import clip, join_names, shorten_message
 from raftchaos.experiments.reasons.execution import ReplacedBySchedule
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.schedules import Firing, Schedule
+from raftchaos.experiments.schedules import AnySchedule, Firing, Schedule, SuiteSchedule
 from raftchaos.experiments.statuses import ConcurrencyPolicy, TaskStatus
 
 MAX_SCHEDULES: Final = 100
@@ -49,24 +49,29 @@ def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> C
         )
     # Only a new schedule needs a due time. An existing one may already have had its only firing.
     if existing is None and not schedule.next_due_ms:
-        message = f"the schedule {schedule.name} would never run: its only start time is in the past"
-        return results.refuse(results.REFUSED, message, hint="choose a time in the future")
+        return never_due(schedule.name)
     orchestration = schedule.orchestration
     nodes = transaction.base.nodes
     refusals = admission.check_environment(nodes, targeting.select_nodes(nodes, orchestration).names, orchestration)
     if refusals:
         return refusals[0]
-    schedule = _rescheduled(transaction, schedule, schedule.next_due_ms, owner=transaction.context.caller)
+    schedule = rescheduled(transaction, schedule, schedule.next_due_ms, owner=transaction.context.caller)
     existing_bytes = 0 if existing is None else admission.max_schedule_bytes(existing)
     extra_bytes = admission.max_schedule_bytes(schedule) - existing_bytes
     if extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(
             results.REFUSED, f"the replicated state has no space for the schedule ({extra_bytes} more bytes)"
         )
-    firings = _trim_firings(transaction, existing.firings if existing is not None else (), schedule.history_limit)
+    firings = trim_firings(transaction, existing.firings if existing is not None else (), schedule.history_limit)
     transaction.schedules.put(schedule.name, replace(schedule, firings=firings))
     forget_repaired(transaction, command.schedule.orchestration)
     return results.ok(schedule=schedule.name, nextMs=schedule.next_due_ms)
+
+
+def never_due(name: str) -> CommandResult:
+    """Return the refusal of a new schedule that has no due time."""
+    message = f"the schedule {name} would never run: its only start time is in the past"
+    return results.refuse(results.REFUSED, message, hint="choose a time in the future")
 
 
 def suspend_schedule(transaction: Transaction, command: commands.SuspendSchedule) -> CommandResult:
@@ -82,7 +87,7 @@ def suspend_schedule(transaction: Transaction, command: commands.SuspendSchedule
         )
     new_owner = None if command.suspended else transaction.context.caller
     updated = replace(schedule, suspended=command.suspended)
-    transaction.schedules.put(schedule.name, _rescheduled(transaction, updated, command.next_ms, owner=new_owner))
+    transaction.schedules.put(schedule.name, rescheduled(transaction, updated, command.next_ms, owner=new_owner))
     return results.ok(schedule=schedule.name)
 
 
@@ -107,7 +112,7 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
         return results.refuse(results.CONFLICT, f"the schedule {schedule.name} is not due at {command.at_ms}")
     # A command with neither an experiment (`orchestration`) nor a reason to skip the firing only corrects the due time.
     if not (command.reason or command.orchestration):
-        transaction.schedules.put(schedule.name, _rescheduled(transaction, schedule, command.next_ms))
+        transaction.schedules.put(schedule.name, rescheduled(transaction, schedule, command.next_ms))
         return results.ok(schedule=schedule.name)
     if command.reason or command.orchestration is None:
         skipped = Firing(command.at_ms, reason=shorten_message(command.reason, limits.MAX_REASON_LENGTH))
@@ -120,7 +125,8 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
         # The schedule stays due until these tasks have ended.
         return results.ok(schedule=schedule.name, waiting=unfinished_task_ids)
     task_id = scheduled_task_id(schedule.name, command.at_ms)
-    result = submit_task(transaction, commands.SubmitTask(task_id, command.orchestration), schedule)
+    submitter = Submitter(schedule.saved_by, schedule.token_id)
+    result = submit_task(transaction, commands.SubmitTask(task_id, command.orchestration), submitter)
     if not result["ok"]:
         return {**result, "cannotStart": True}
     return _record_firing(transaction, schedule, command, Firing(command.at_ms, task_id))
@@ -132,8 +138,8 @@ def _is_unfinished(transaction: Transaction, firing: Firing) -> bool:
 
 def _skip_reason(transaction: Transaction, schedule: Schedule, unfinished_task_ids: Sequence[str]) -> str | None:
     """Return why a due schedule may not start a task now, or None."""
-    if owner_problem := _owner_problem(transaction, schedule):
-        return owner_problem
+    if problem := owner_problem(transaction, schedule, f"raftchaos schedule resume {schedule.name}"):
+        return problem
     if freeze_refusal := admission.check_freezes(transaction.base, transaction.context.wall_ms):
         return str(freeze_refusal["error"])
     if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.FORBID:
@@ -153,31 +159,36 @@ def _cancel_replaced_tasks(transaction: Transaction, task_ids: Sequence[str]) ->
 def _record_firing(
     transaction: Transaction, schedule: Schedule, command: commands.FireSchedule, firing: Firing
 ) -> CommandResult:
-    firings = _trim_firings(transaction, (*schedule.firings, firing), schedule.history_limit)
-    transaction.schedules.put(
-        schedule.name, _rescheduled(transaction, replace(schedule, firings=firings), command.next_ms)
-    )
+    transaction.schedules.put(schedule.name, with_firing(transaction, schedule, firing, command.next_ms))
     data = {"schedule": schedule.name, "atMs": firing.at_ms, "reason": firing.reason}
     transaction.emit(EventType.SCHEDULE_FIRED, data, task=firing.task)
     return results.ok(schedule=schedule.name, task=firing.task, reason=firing.reason)
 
 
-def _rescheduled(transaction: Transaction, schedule: Schedule, next_ms: int, owner: Caller | None = None) -> Schedule:
+def with_firing[S: (Schedule, SuiteSchedule)](transaction: Transaction, schedule: S, firing: Firing, next_ms: int) -> S:
+    """Return the schedule with a further firing, and with its next due time."""
+    firings = trim_firings(transaction, (*schedule.firings, firing), schedule.history_limit)
+    return rescheduled(transaction, replace(schedule, firings=firings), next_ms)
+
+
+def rescheduled[S: (Schedule, SuiteSchedule)](
+    transaction: Transaction, schedule: S, next_ms: int, owner: Caller | None = None
+) -> S:
     """Return the schedule with its next due time, the time of that decision and, if one is given, its new owner."""
     if owner is not None:
         schedule = replace(schedule, saved_by=owner.name, saved_with_token=bool(owner.token), token_id=owner.token)
     return replace(schedule, next_due_ms=next_ms, planned_ms=transaction.context.wall_ms)
 
 
-def _owner_problem(transaction: Transaction, schedule: Schedule) -> str | None:
+def owner_problem(transaction: Transaction, schedule: AnySchedule, resume_command: str) -> str | None:
     """Return why the owner's token no longer allows the schedule to start tasks, or None."""
     if not schedule.saved_with_token or is_token_valid(transaction, schedule.token_id):
         return None
-    remedy = f"an operator can resume the schedule with `raftchaos schedule resume {schedule.name}`"
+    remedy = f"an operator can resume the schedule with `{resume_command}`"
     return f"the token of {schedule.saved_by}, who saved the schedule, was revoked or has expired; {remedy}"
 
 
-def _trim_firings(transaction: Transaction, firings: Sequence[Firing], count: int) -> tuple[Firing, ...]:
+def trim_firings(transaction: Transaction, firings: Sequence[Firing], count: int) -> tuple[Firing, ...]:
     """Return at most `count` firings, dropping the oldest first.
 
     Firings whose tasks are unfinished are dropped last, because the schedule's concurrency policy has to know about

@@ -9,7 +9,7 @@ and the leader has proposed its verdict.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -34,7 +34,6 @@ from raftchaos.experiments.probe_summaries import CountsDuringFaults, StoredProb
 from raftchaos.experiments.reasons.execution import CancelRequested
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.resolved import HookAt, ResolvedOrchestration
-from raftchaos.experiments.schedules import Schedule
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.faults.results import early_end_reasons
 
@@ -47,13 +46,20 @@ WIND_DOWN_STATUSES = frozenset({TaskStatus.FAILED, TaskStatus.ABORTED, TaskStatu
 """The final statuses that the planner may give a task that it winds down."""
 
 
+class Submitter(NamedTuple):
+    """The caller on whose behalf the cluster submits a task, and the ID of that caller's token, if any."""
+
+    name: str
+    token_id: str
+
+
 def submit_task(
-    transaction: Transaction, command: commands.SubmitTask, schedule: Schedule | None = None
+    transaction: Transaction, command: commands.SubmitTask, submitter: Submitter | None = None
 ) -> CommandResult:
     """Accept an experiment as a task. If a task already has this ID, return `existing_task_result` instead.
 
     Args:
-        schedule: The schedule that starts the task, if any. The caller who saved it is recorded as the submitter.
+        submitter: The owner of the schedule or suite run that starts the task. By default, the command's caller.
     """
     problem = admission.task_id_problem(command.id)
     if problem:
@@ -74,8 +80,8 @@ def submit_task(
             )
         return refusal
     caller = transaction.context.caller
-    if schedule:
-        task = replace(task, submitted_by=schedule.saved_by, token_id=schedule.token_id)
+    if submitter is not None:
+        task = replace(task, submitted_by=submitter.name, token_id=submitter.token_id)
     elif caller:
         task = replace(task, submitted_by=caller.name, token_id=caller.token)
     _, leader, _ = transaction.leadership

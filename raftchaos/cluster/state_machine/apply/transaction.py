@@ -20,6 +20,7 @@ from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.runs import Run, UnrevertedRun
+from raftchaos.cluster.state.suite_runs import SuiteRun
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine.apply import transitions
 from raftchaos.common import limits
@@ -29,6 +30,7 @@ from raftchaos.common.records.record import to_plain
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.schedules import Freeze, Schedule
 from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.experiments.suites import SavedSuite
 
 
 class EntryContext(Struct, frozen=True):
@@ -118,6 +120,9 @@ class Transaction:
     catalogs: CopyOnWriteDict[str, Catalog]
     cells: CopyOnWriteDict[CellKey, StoredCell]
     damage: CopyOnWriteDict[DamageKey, StoredDamage]
+    suites: CopyOnWriteDict[str, SavedSuite]
+    suite_runs: CopyOnWriteDict[str, SuiteRun]
+    finished_suite_runs: CopyOnWriteDict[str, SuiteRun]
 
     def __init__(self, base: ClusterState, context: EntryContext) -> None:
         self.base = base

@@ -28,6 +28,14 @@ from raftchaos.cluster.state.objectives import ObjectiveAccess
 from raftchaos.cluster.state.redirects import SwitchOutcome
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.runs import Survival
+from raftchaos.cluster.state.suite_runs import (
+    Attempt,
+    Comparison,
+    EntryHistory,
+    EntryResult,
+    KeptResult,
+    SuiteRunOptions,
+)
 from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.invariants import check
@@ -42,6 +50,7 @@ from raftchaos.experiments.reasons.steady_state import SteadyStateReason
 from raftchaos.experiments.resolved import HookAt, OnNoTargets, ResolvedHook, ResolvedRollout, SafetyLimits
 from raftchaos.experiments.schedules import Freeze, Schedule
 from raftchaos.experiments.statuses import FINAL_TASK_STATUSES, TaskStatus
+from raftchaos.experiments.suites import ResolvedSuite, SavedSuite, StopReason, SuiteOutcome
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.measurements.probe_failures import ProbeFailure
@@ -412,7 +421,24 @@ def _summary(task: str, status: TaskStatus, description: str) -> Any:
 
 
 _REASONS = st.tuples(st.just("noResponseInTime"), _TEXT | st.just("long " * 400))
+_SUITES = st.fixed_dictionaries(
+    {"name": st.sampled_from(["n1", "n2"]), "experiments": st.lists(_DOCUMENTS, min_size=1, max_size=2)}
+)
+_SUITE_SCHEDULES = st.fixed_dictionaries({"name": _TEXT, "timing": st.just({}), "nextDueMs": st.integers(0, 3)})
+_STOP_REASONS = st.sampled_from([str(reason) for reason in StopReason])
 _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
+    ResolvedSuite: _SUITES,
+    SavedSuite: st.fixed_dictionaries({"suite": _SUITES, "schedule": st.none() | _SUITE_SCHEDULES}),
+    SuiteRunOptions: st.fixed_dictionaries({"isAttended": st.booleans(), "repaired": st.lists(_TEXT, max_size=2)}),
+    Attempt: st.tuples(st.just("test") | _TEXT, st.integers(0, 3), st.booleans()),
+    tuple[EntryHistory, ...]: st.lists(st.just({}), max_size=2),
+    Comparison | None: st.none() | st.just({}),
+    tuple[KeptResult, ...]: st.lists(st.tuples(st.just("test"), st.booleans(), st.booleans()), max_size=2),
+    EntryResult: st.fixed_dictionaries({"task": _TEXT, "endedMs": st.just(1), "exitCode": st.integers(0, 6)}),
+    StopReason: _STOP_REASONS,
+    StopReason | None: st.none() | _STOP_REASONS,
+    SuiteOutcome: st.just({"counts": {}, "exitCode": 0}),
+    str | None: st.none() | _TEXT,
     str: _TEXT,
     int: st.integers(0, 3),
     bool: st.booleans(),
@@ -488,6 +514,8 @@ def test_apply_never_raises_and_never_violates_an_invariant(commands: list[bytes
     driver.accept("a", orchestration("parallel", step("one", 5), step("two", 5)))
     driver.accept("b", orchestration("peerToPeer", step("one", 5)))
     driver.accept("c", orchestration("sequential", step("one", 5)))
+    driver.must(c.SubmitSuiteRun("a", ResolvedSuite("n1", (orchestration(),))))
+    driver.must(c.BeginSuiteRun(1, "a", (EntryHistory(),), None))
     driver.pass_time(1)
     machine = driver.machine
     for index, data in enumerate(commands):

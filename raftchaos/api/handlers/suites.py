@@ -1,0 +1,239 @@
+"""Handlers for suites and their runs."""
+
+from __future__ import annotations
+
+import secrets
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from raftchaos.api.context import Context, await_write, compute_view, json_response, read_state
+from raftchaos.api.handlers.mutations import DOCUMENT_SOURCE, complete_probes
+from raftchaos.api.handlers.schedules import describe_timing, upcoming_times
+from raftchaos.api.requests import parse_body, validate_task_id
+from raftchaos.client.messages.cluster import RemovalResponse
+from raftchaos.client.messages.schedules import FiringView
+from raftchaos.client.messages.suites import (
+    CancelSuiteRunBody,
+    SaveSuiteBody,
+    StartSuiteBody,
+    SuiteRunBody,
+    SuiteRuns,
+    SuiteRunView,
+    Suites,
+    SuiteScheduleView,
+    SuiteView,
+)
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.suite_runs import SuiteRunOptions
+from raftchaos.cluster.state_machine import commands
+from raftchaos.common.errors import Conflict, NotFound, UsageError
+from raftchaos.common.hints import InspectWith
+from raftchaos.common.identity.callers import CALLER, caller_key
+from raftchaos.common.schema.api_body import EmptyBody
+from raftchaos.dependency_table.suite_view import run_rows, run_view
+from raftchaos.experiments.schedules import SuiteSchedule
+from raftchaos.experiments.spec.cron import next_due_ms
+from raftchaos.experiments.suites import SavedSuite
+
+
+async def suites(context: Context, request: web.Request) -> web.StreamResponse:
+    """List the saved suites."""
+    read = await read_state(context, request)
+    return json_response(replace(await compute_view(_suites_view, read.state), **read.envelope))
+
+
+async def suite(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return a saved suite with its schedule and its runs."""
+    read = await read_state(context, request)
+    view = await compute_view(_suite_view, read.state, request.match_info["name"])
+    return json_response(replace(view, **read.envelope))
+
+
+async def save(context: Context, request: web.Request) -> web.StreamResponse:
+    """Save a suite. It replaces a different one of the same name only with `mayReplace`."""
+    body = await parse_body(request, SaveSuiteBody)
+    saved = await _resolve(context, body)
+    # This only reports a wrong name early. Each task looks the objectives up again.
+    for experiment in saved.suite.experiments:
+        await complete_probes(context, experiment)
+    if not body.may_replace:
+        await await_write(context, context.services.read_barrier())
+        _check_name_is_free(context.services.state.suites.get(saved.name), saved)
+    if saved.schedule is not None:
+        due_ms = next_due_ms(saved.schedule.timing, context.now_ms(), saved.name)
+        saved = replace(saved, schedule=replace(saved.schedule, next_due_ms=due_ms))
+    await await_write(context, context.services.execute(commands.SaveSuite(saved)))
+    return await _suite_response(context, saved.name, status=201)
+
+
+async def suspend(context: Context, request: web.Request) -> web.StreamResponse:
+    """Suspend the schedule of a suite."""
+    return await _set_suspended(context, request, True)
+
+
+async def resume(context: Context, request: web.Request) -> web.StreamResponse:
+    """Resume the schedule of a suite. Start times that it missed while suspended are skipped."""
+    return await _set_suspended(context, request, False)
+
+
+async def remove(context: Context, request: web.Request) -> web.StreamResponse:
+    """Delete a suite. Runs that it has started continue."""
+    name = request.match_info["name"]
+    await await_write(context, context.services.execute(commands.DropSuite(name)))
+    return json_response(RemovalResponse(name, **context.envelope_after_write))
+
+
+async def start(context: Context, request: web.Request) -> web.StreamResponse:
+    """Run a saved suite now. Repeating the request with the same id has no effect."""
+    body = await parse_body(request, StartSuiteBody)
+    await await_write(context, context.services.read_barrier())  # It may just have been saved through another peer.
+    name = _find_suite(context.services.state, request.match_info["name"]).name
+    return await _submit(context, commands.StartSavedSuite(_run_id(body, name), name, _options(body)))
+
+
+async def submit_run(context: Context, request: web.Request) -> web.StreamResponse:
+    """Run a suite without saving it. Repeating the request with the same id has no effect."""
+    body = await parse_body(request, SuiteRunBody)
+    saved = await _resolve(context, body)
+    return await _submit(context, commands.SubmitSuiteRun(_run_id(body, saved.name), saved.suite, _options(body)))
+
+
+async def runs(context: Context, request: web.Request) -> web.StreamResponse:
+    """List the kept and the unfinished runs of suites, newest first."""
+    read = await read_state(context, request)
+    rows = await compute_view(run_rows, read.state, request.query.get("suite"))
+    return json_response(SuiteRuns(runs=rows, **read.envelope))
+
+
+async def run(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return a suite run with its cells, its progress, and the counts of the earlier runs."""
+    read = await read_state(context, request)
+    view = await compute_view(find_run_view, read.state, request.match_info["id"], context.now_ms())
+    return json_response(replace(view, **read.envelope))
+
+
+async def renew_run(context: Context, request: web.Request) -> web.StreamResponse:
+    """Renew the lease of an attended suite run."""
+    await parse_body(request, EmptyBody)
+    run_id = validate_task_id(request.match_info["id"])
+    # A command without a caller is not audited. A line every few seconds would bury those that matter.
+    with CALLER.set(None):
+        await await_write(context, context.services.execute(commands.RenewSuiteRun(run_id)))
+    return await _run_response(context, run_id)
+
+
+async def cancel_run(context: Context, request: web.Request) -> web.StreamResponse:
+    """End a suite run, and cancel its current task unless `keepTask` is set."""
+    body = await parse_body(request, CancelSuiteRunBody)
+    run_id = validate_task_id(request.match_info["id"])
+    await await_write(context, context.services.execute(commands.CancelSuiteRun(run_id, body.reason, body.keep_task)))
+    return await _run_response(context, run_id)
+
+
+def find_run_view(state: ClusterState, run_id: str, now_ms: int) -> SuiteRunView:
+    """Return the view of a suite run, or raise `NotFound`."""
+    stored_run = state.find_suite_run(run_id)
+    if stored_run is None:
+        hint = InspectWith("raftchaos suite list", "the suites and their runs")
+        raise NotFound(f"there is no suite run {run_id[:100]!r}", hint=hint)
+    return run_view(state, stored_run, now_ms)
+
+
+async def _resolve(context: Context, body: SaveSuiteBody | SuiteRunBody) -> SavedSuite:
+    if isinstance(body.document, str):
+        raise UsageError(
+            "found text in the field 'document', expected the parsed document as a JSON object",
+            hint="convert the YAML to JSON before sending it",
+        )
+    saved = await context.validator_pool.validate_suite(caller_key(), DOCUMENT_SOURCE, body.document)
+    experiments = tuple(replace(experiment, impersonation=body.impersonation) for experiment in saved.suite.experiments)
+    return replace(saved, suite=replace(saved.suite, experiments=experiments))
+
+
+def _run_id(body: StartSuiteBody, suite_name: str) -> str:
+    return validate_task_id(body.id) if body.id else f"{suite_name}-{secrets.token_hex(4)}"
+
+
+def _options(body: StartSuiteBody) -> SuiteRunOptions:
+    return SuiteRunOptions(is_attended=body.attended, resume=body.resume, repaired=body.repaired)
+
+
+async def _submit(context: Context, command: commands.StartSavedSuite | commands.SubmitSuiteRun) -> web.Response:
+    is_new = context.services.state.find_suite_run(command.id) is None
+    await await_write(context, context.services.execute(command))
+    return await _run_response(context, command.id, status=201 if is_new else 200)
+
+
+async def _set_suspended(context: Context, request: web.Request, suspended: bool) -> web.Response:
+    await parse_body(request, EmptyBody)
+    await await_write(context, context.services.read_barrier())
+    saved = _find_suite(context.services.state, request.match_info["name"])
+    next_ms = 0 if saved.schedule is None else next_due_ms(saved.schedule.timing, context.now_ms(), saved.name)
+    await await_write(context, context.services.execute(commands.SuspendSuite(saved.name, suspended, next_ms)))
+    return await _suite_response(context, saved.name)
+
+
+async def _suite_response(context: Context, name: str, *, status: int = 200) -> web.Response:
+    envelope = context.envelope_after_write
+    view = await compute_view(_suite_view, context.services.state, name)
+    return json_response(replace(view, **envelope), status=status)
+
+
+async def _run_response(context: Context, run_id: str, *, status: int = 200) -> web.Response:
+    envelope = context.envelope_after_write
+    view = await compute_view(find_run_view, context.services.state, run_id, context.now_ms())
+    return json_response(replace(view, **envelope), status=status)
+
+
+def _check_name_is_free(existing: SavedSuite | None, new: SavedSuite) -> None:
+    if existing is not None and existing.digest != new.digest:
+        owner = f", which {existing.saved_by} has saved" if existing.saved_by else ""
+        raise Conflict(
+            f"there is already a different suite named {new.name}{owner}",
+            hint="give the suite another name, or replace that one",
+            details={"suite": new.name},
+        )
+
+
+def _find_suite(state: ClusterState, name: str) -> SavedSuite:
+    if name not in state.suites:
+        raise NotFound(f"there is no suite {name[:100]!r}", hint=InspectWith("raftchaos suite list", "the suites"))
+    return state.suites[name]
+
+
+def _suites_view(state: ClusterState) -> Suites:
+    return Suites(suites=tuple(_suite_view(state, name) for name in sorted(state.suites)))
+
+
+def _suite_view(state: ClusterState, name: str) -> SuiteView:
+    saved = _find_suite(state, name)
+    experiments = saved.suite.experiments
+    return SuiteView(
+        name=name,
+        description=saved.suite.description,
+        experiments=tuple(experiment.name for experiment in experiments),
+        services=tuple(sorted({experiment.cell.service for experiment in experiments if experiment.cell})),
+        schedule=None if saved.schedule is None else _schedule_view(state, saved.schedule),
+        window_seconds=saved.suite.window_seconds,
+        may_restart_services=saved.suite.may_restart_services,
+        digest=saved.digest,
+        saved_by=saved.saved_by,
+        missing_secrets=tuple(saved.suite.missing_secrets),
+        runs=run_rows(state, name),
+    )
+
+
+def _schedule_view(state: ClusterState, schedule: SuiteSchedule) -> SuiteScheduleView:
+    firings = []
+    for firing in schedule.firings:
+        started_run = state.find_suite_run(firing.task)
+        firings.append(FiringView(firing.at_ms, firing.task, firing.reason, started_run.status if started_run else ""))
+    return SuiteScheduleView(
+        when=describe_timing(schedule.timing),
+        time_zone=schedule.timing.time_zone,
+        suspended=schedule.suspended,
+        upcoming_ms=() if schedule.suspended else tuple(upcoming_times(schedule)),
+        firings=tuple(firings),
+        owner=schedule.saved_by,
+    )

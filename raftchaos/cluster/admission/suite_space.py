@@ -1,0 +1,42 @@
+"""The space that suites and their runs may take in a snapshot."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.suite_runs import MAX_ATTEMPTS, MAX_COMPARISON_BYTES, MAX_RESULT_BYTES, SuiteRun
+from raftchaos.common import limits
+from raftchaos.common.records.record import pack
+from raftchaos.experiments.suites import SavedSuite
+
+MAX_RESTART_REFUSAL_BYTES: Final = 256
+_OVERHEAD_BYTES: Final = 1024 + 2 * limits.MAX_CALLER_LENGTH
+"""The size of the owner, and of the keys, times and counts that a suite or a run gets later."""
+_FIRING_BYTES: Final = limits.MAX_TASK_ID_LENGTH + limits.MAX_REASON_LENGTH
+_HISTORY_BYTES: Final = 384
+"""The size of an `EntryHistory`, and of the other keys and numbers that an entry gets later."""
+_RESTART_BYTES: Final = limits.MAX_TASK_ID_LENGTH + MAX_RESTART_REFUSAL_BYTES + 32
+_MAX_RESTARTS: Final = MAX_ATTEMPTS + 1  # One may follow the result that a resumed run has kept.
+_ENTRY_GROWTH_BYTES: Final = (
+    _HISTORY_BYTES + MAX_RESULT_BYTES + limits.MAX_REASON_LENGTH + _MAX_RESTARTS * _RESTART_BYTES
+)
+
+
+def max_saved_bytes(saved: SavedSuite) -> int:
+    """Return the worst-case size of a saved suite."""
+    firing_count = 0 if saved.schedule is None else saved.schedule.history_limit
+    experiment_bytes = sum(len(experiment.packed) for experiment in saved.suite.experiments)
+    other_bytes = len(pack((saved.suite.description, saved.suite.known)))
+    return _OVERHEAD_BYTES + experiment_bytes + other_bytes + firing_count * _FIRING_BYTES
+
+
+def max_run_bytes(new_run: SuiteRun) -> int:
+    """Return the worst-case size of a run that has not begun, without that of its tasks."""
+    return _OVERHEAD_BYTES + len(pack(new_run)) + MAX_COMPARISON_BYTES + len(new_run.entries) * _ENTRY_GROWTH_BYTES
+
+
+def used_bytes(state: ClusterState) -> int:
+    """Return how many bytes are used or reserved for all suites and their runs."""
+    runs = (*state.suite_runs.values(), *state.finished_suite_runs.values())
+    return sum(map(max_saved_bytes, state.suites.values())) + sum(run.reserved_bytes for run in runs)

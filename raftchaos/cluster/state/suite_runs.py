@@ -1,0 +1,235 @@
+"""The replicated state of suite runs.
+
+The state machine keeps what the leader has decided and observed, and interprets little of it. The rules are in
+`raftchaos.dependency_table.suite_rules`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from raftchaos.cluster.state.cells import CellResult
+from raftchaos.common import limits
+from raftchaos.common.records.record import Count, Record
+from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.suites import (
+    MAX_SUITE_EXPERIMENTS,
+    SUITE_LEASE_SECONDS,
+    ResolvedSuite,
+    ServiceName,
+    StopReason,
+    SuiteOutcome,
+    SuiteRunStatus,
+    SystemPart,
+)
+
+MAX_SUITES: Final = 50
+MAX_UNFINISHED_SUITE_RUNS: Final = 8
+MAX_FINISHED_SUITE_RUNS: Final = 200
+MAX_KEPT_RUNS_OF_SUITE: Final = 26
+"""The number of finished runs that are kept of one suite: half a year of weekly ones."""
+MAX_FINISHED_SUITE_RUNS_BYTES: Final = 768 * 1024
+"""The encoded size beyond which the oldest finished runs lose their entries. The latest run always keeps them."""
+MAX_ATTEMPTS: Final = 2
+"""An experiment is tried once in its turn, and at most once more at the end."""
+MAX_RESULT_BYTES: Final = 4 * 1024
+"""The maximum encoded size of an `EntryResult`."""
+MAX_COMPARISON_BYTES: Final = 32 * 1024
+"""The maximum encoded size of a `Comparison`."""
+WINDOW_MARGIN_MS: Final = 10_000
+"""A run stops this long before the end of its time window, so that its last faults are reverted within the window."""
+_TASK_SUFFIX_LENGTH: Final = 8
+
+_Name = Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
+_TaskId = Annotated[str, Meta(max_length=limits.MAX_TASK_ID_LENGTH)]
+
+
+class Attempt(Record, frozen=True, array_like=True):
+    """One try of an experiment of a suite run, or the restart of the service that this try has left broken."""
+
+    experiment: _Name
+    number: Count
+    """The position among the experiment's attempts, from 1. It is 0 for the result of a resumed run."""
+    is_restart: bool = False
+
+    def task_id(self, suite_run: str) -> str:
+        """Return the ID of the attempt's task, which is the same whichever leader starts it."""
+        identity = f"{suite_run}/{self.experiment}/{self.number}/{self.is_restart}"
+        return f"{self.experiment}-{hashlib.sha256(identity.encode()).hexdigest()[:_TASK_SUFFIX_LENGTH]}"
+
+
+class EntryResult(Record, frozen=True, omit_defaults=True):
+    """The leader's judgment of the task of an attempt."""
+
+    task: _TaskId
+    ended_ms: Count
+    exit_code: Count
+    """The exit code of a command that has waited for only this task."""
+    judged_cell: bytes | None = None
+    """A `TableCell` as JSON, so that it can gain fields without a new format. None if the experiment has no cell."""
+    is_conclusive: bool = False
+    should_repeat: bool = False
+    """Whether another attempt may well give a better result."""
+    broken_service: ServiceName | None = None
+    """The service or dependency that may have been broken at the end."""
+    may_restart: bool = False
+    """Whether a restart of `broken_service` is the remedy."""
+
+
+class ServiceRestart(Record, frozen=True, omit_defaults=True):
+    """The restart of the service of an entry, after one of the entry's tasks has left it broken."""
+
+    after_task: _TaskId
+    task: _TaskId | None = None
+    """The task that has restarted the service, or None if the restart was refused."""
+    has_succeeded: bool = False
+    refusal: str | None = None
+
+
+class EntryHistory(Record, frozen=True, omit_defaults=True):
+    """What the cluster knew of an experiment when a suite run began."""
+
+    expected_ms: Count = 0
+    """The time that its task will probably take."""
+    is_changed: bool = False
+    """Whether it is new, or was edited since it last ran."""
+    last_run_ms: Count | None = None
+    """The time at which it last ran to its end, if that is known."""
+    earlier: CellResult | None = None
+    """Its latest conclusive result."""
+
+
+class SuiteEntry(Record, frozen=True, omit_defaults=True):
+    """An experiment of a suite run, and what has become of it."""
+
+    experiment: _Name
+    environment: _Name = ""
+    namespace: _Name = ""
+    cell: CellDefinition | None = None
+    history: EntryHistory = EntryHistory()
+    attempts: Count = 0
+    """The number of attempts that this run has started, or that were refused."""
+    result: EntryResult | None = None
+    """The result of the latest task."""
+    refusal: str | None = None
+    """The reason why the latest attempt was refused, if it was."""
+    restarts: tuple[ServiceRestart, ...] = ()
+
+    @property
+    def restart(self) -> ServiceRestart | None:
+        """The restart that has followed the latest task, if any."""
+        latest_task = None if self.result is None else self.result.task
+        return next((restart for restart in self.restarts if restart.after_task == latest_task), None)
+
+    @property
+    def broken_service(self) -> str | None:
+        """The service that the latest task has left broken, unless a restart has cured it."""
+        if self.result is None or (self.restart is not None and self.restart.has_succeeded):
+            return None
+        return self.result.broken_service
+
+
+class KeptResult(Record, frozen=True, array_like=True):
+    """The decision to take over the result of an experiment from the run that is resumed."""
+
+    experiment: _Name
+    should_repeat: bool
+    is_still_broken: bool
+
+
+class Comparison(Record, frozen=True, omit_defaults=True):
+    """The differences between a suite and the running system."""
+
+    untested: tuple[SystemPart, ...] = ()
+    """The first of the untested services and links."""
+    untested_count: Count = 0
+    gone: tuple[SystemPart, ...] = ()
+
+
+class SuiteRunOptions(Record, frozen=True, omit_defaults=True):
+    """The choices of whoever starts a suite run."""
+
+    is_attended: bool = False
+    """Whether tasks start only while a client renews the run's lease."""
+    resume: bool = False
+    repaired: Annotated[tuple[ServiceName, ...], Meta(max_length=MAX_SUITE_EXPERIMENTS)] = ()
+    """The services that work as intended, by the word of the user, whatever earlier tasks have left broken."""
+
+
+class SuiteRun(Record, frozen=True, omit_defaults=True):
+    """One execution of a suite. All times are wall-clock milliseconds, as stamped by a leader."""
+
+    id: _TaskId
+    name: _Name
+    """The name of the suite."""
+    submitted_ms: Count
+    suite: ResolvedSuite | None
+    """The suite as it was at the submission. It is None once the run has finished, which discards its secrets."""
+    entries: tuple[SuiteEntry, ...]
+    """One entry for each experiment of the suite, in the same order. An old finished run has lost them."""
+    options: SuiteRunOptions = SuiteRunOptions()
+    covers_system: bool = False
+    """Whether the suite has `known`, so that anything untested is a gap."""
+    is_scheduled: bool = False
+    heeds_warnings: bool = False
+    """Whether an experiment is held back by a warning about its targets, as those of schedules are."""
+    owner: str = ""
+    """The caller who counts as the submitter of the tasks."""
+    token_id: str = ""
+    """The ID of the API token that `owner` used, if any. Tasks start only while it is valid."""
+    reserved_bytes: Count = 0
+    """The maximum size of this record in a snapshot."""
+    window_ends_ms: Count | None = None
+    renewed_ms: Count = 0
+    """The time of the latest renewal of an attended run's lease."""
+    began_ms: Count | None = None
+    """The time at which the comparison and the entries' histories were recorded. No task starts before."""
+    comparison: Comparison | None = None
+    """None before the run has begun, or if the comparison has failed."""
+    resumed_run: _TaskId | None = None
+    current: Attempt | None = None
+    """The attempt whose task has been submitted, and whose result has not been recorded."""
+    idle_since_ms: Count = 0
+    """The time at which the run began, or at which the result of its latest task was recorded."""
+    stop_reason: StopReason | None = None
+    ended_ms: Count | None = None
+    outcome: SuiteOutcome | None = None
+
+    @property
+    def status(self) -> SuiteRunStatus:
+        """The status that follows from the other fields."""
+        if self.outcome is not None:
+            return SuiteRunStatus.FINISHED
+        if self.stop_reason is not None:
+            return SuiteRunStatus.STOPPING
+        return SuiteRunStatus.PENDING if self.began_ms is None else SuiteRunStatus.RUNNING
+
+    @property
+    def current_task(self) -> str | None:
+        """The ID of the task of `current`."""
+        return None if self.current is None else self.current.task_id(self.id)
+
+    @property
+    def stops_ms(self) -> int | None:
+        """The time from which the time window allows no task, or None without a window."""
+        return None if self.window_ends_ms is None else self.window_ends_ms - WINDOW_MARGIN_MS
+
+    @property
+    def lease_ends_ms(self) -> int | None:
+        """The time from which the lease allows no further task, or None if the run is not attended."""
+        return self.renewed_ms + int(1000 * SUITE_LEASE_SECONDS) if self.options.is_attended else None
+
+    def is_out_of_time(self, now_ms: int) -> bool:
+        """Return whether the time window is over."""
+        return self.stops_ms is not None and now_ms >= self.stops_ms
+
+    def lacks_lease(self, now_ms: int) -> bool:
+        """Return whether the run is attended, and its lease has expired."""
+        return self.lease_ends_ms is not None and now_ms >= self.lease_ends_ms
+
+    def entry(self, experiment: str) -> SuiteEntry | None:
+        """Return the entry of an experiment, or None if the run has none."""
+        return next((entry for entry in self.entries if entry.experiment == experiment), None)

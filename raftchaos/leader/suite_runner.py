@@ -1,0 +1,230 @@
+"""Carries out suite runs: it applies the rules of `raftchaos.dependency_table`, and proposes what they decide.
+
+All that a run has done is in the replicated state, so a new leader continues it. The runner itself remembers only how
+often it has found a node busy, and a new leader merely begins to count again.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.client.slow_nodes import BUSY_PAUSES_SECONDS
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.secrets import concealer_of
+from raftchaos.cluster.state.suite_runs import Attempt, Comparison, EntryResult, SuiteRun
+from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
+from raftchaos.cluster.state_machine import commands
+from raftchaos.common.errors import ApiServerFailed, NodeTooSlow, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
+from raftchaos.dependency_table import suite_results, suite_rules, suite_start
+from raftchaos.dependency_table.suite_outcome import run_outcome
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, ResolvedSuite, StopReason
+from raftchaos.experiments.table_cells import TableCell
+from raftchaos.leader.schedule_warnings import MAX_WAIT_SECONDS, ClusterWarnings, describe_obstacle, obstacle_for
+from raftchaos.leader.target_lookup import TargetResolver, look_up_targets
+from raftchaos.node.context import PeerContext
+from raftchaos.node.wakeups import wait_for_event, watch_state
+
+_POLL_SECONDS: Final = 1.0
+"""The interval at which a run is checked for what only time changes: its window, its lease and its pauses."""
+_WARNING_PAUSE_SECONDS: Final = 5
+_STOP_MESSAGES: Final = {
+    StopReason.OUT_OF_TIME: "the time window of its suite has ended",
+    StopReason.ABANDONED: "the command that started it has ended",
+}
+
+LOGGER = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SuiteSupport:
+    """What the runner needs from the other nodes, and from the code that writes experiments."""
+
+    compare: Callable[[ResolvedSuite], Awaitable[Comparison]]
+    """Watches the running system, and returns how it differs from a suite."""
+    estimate_seconds: Callable[[ResolvedOrchestration], float]
+    restart_experiment: Callable[[ResolvedOrchestration], ResolvedOrchestration]
+    """Returns the experiment that restarts the service which the given one has tested."""
+    resolve_pods: TargetResolver
+    check_targets: Callable[[str, ResolvedOrchestration], Awaitable[object]]
+    """Raises `Refused` if the target nodes cannot run an experiment as the task with the given ID."""
+    ask_for_warnings: Callable[[], Awaitable[ClusterWarnings]]
+    reported_cell: Callable[[FinishedTask], Awaitable[TableCell | None]]
+    """Returns the cell in the report of a task, or None if that is not available."""
+
+
+class _Pause(NamedTuple):
+    """A delay of the task with this ID, and how often a node has been too busy for it."""
+
+    task: str
+    until_ms: int
+    busy_count: int
+
+
+class SuiteRunner:
+    """Advances the unfinished suite runs while this peer leads."""
+
+    def __init__(self, peer: PeerContext, support: SuiteSupport, *, acting: Callable[[], bool]) -> None:
+        """Create the runner. `acting` returns whether this peer leads, and has applied all earlier entries."""
+        self._peer = peer
+        self._support = support
+        self._acting = acting
+        self._pause: _Pause | None = None
+        self._has_logged_bug = False
+        self._wake = watch_state(
+            peer,
+            lambda state: state.suite_runs,
+            lambda state: state.finished_tasks if state.suite_runs else None,
+            lambda state: state.cells if state.suite_runs else None,
+        )
+
+    async def run(self) -> None:
+        """Advance the runs until cancelled."""
+        while True:
+            self._wake.clear()
+            is_needed = bool(self._peer.state.suite_runs) and self._acting()
+            if is_needed:
+                await self.advance()
+            await wait_for_event(self._wake, _POLL_SECONDS if is_needed else None)
+
+    async def advance(self) -> None:
+        """Propose the next command of each run that does not have to wait."""
+        for run_id in list(self._peer.state.suite_runs):
+            state = self._peer.state
+            if run_id not in state.suite_runs or not self._acting():
+                continue
+            try:
+                if command := await self._next_command(state, state.suite_runs[run_id]):
+                    await self._propose(command)
+            except RaftchaosError as error:  # The next iteration or the next leader retries.
+                LOGGER.warning("the suite run %s could not advance: %s", run_id, error.message)
+            except Exception:  # One run's data must not stop one leader after another.
+                if not self._has_logged_bug:
+                    LOGGER.exception("the suite run %s could not advance", run_id)
+                self._has_logged_bug = True
+
+    async def _propose(self, command: commands.LeaderCommand) -> None:
+        """Propose a command. Any other refusal means that the state has changed, and the next round looks again."""
+        result = (await self._peer.propose(command)).result
+        if isinstance(command, commands.StartSuiteTask) and result.get("cannotStart"):
+            reason = concealer_of(command.orchestration, ()).conceal(result["error"])
+            await self._peer.propose(commands.RefuseSuiteTask(command.term, command.id, command.attempt, reason))
+
+    def _now_ms(self) -> int:
+        return int(1000 * self._peer.clock.wall())
+
+    async def _next_command(self, state: ClusterState, run: SuiteRun) -> commands.LeaderCommand | None:
+        """Return the command that advances a run, or None if the run has to wait."""
+        now_ms = self._now_ms()
+        if run.current_task is not None:
+            task = state.tasks.get(run.current_task)
+            if task is None:
+                return commands.RecordSuiteResult(state.term, run.id, await self._result(state, run, run.current_task))
+            is_overdue = run.is_out_of_time(now_ms) and task.awaits_verdict
+            return _stop(state, run, StopReason.OUT_OF_TIME) if is_overdue else None
+        if run.stop_reason is not None:
+            return _finish(state, run)
+        attempt = None if run.began_ms is None else suite_rules.next_attempt(run, now_ms)
+        if run.began_ms is not None and attempt is None:
+            is_complete = all(entry.attempts for entry in suite_rules.pending_entries(run))
+            return _finish(state, run) if is_complete else _stop(state, run, StopReason.OUT_OF_TIME)
+        if run.is_out_of_time(now_ms):
+            return _stop(state, run, StopReason.OUT_OF_TIME)
+        if run.lacks_lease(now_ms):
+            # No renewal could arrive while the cluster had no leader.
+            could_renew = now_ms >= state.leader_ms + 1000 * SUITE_LEASE_SECONDS
+            return _stop(state, run, StopReason.ABANDONED) if could_renew else None
+        if attempt is None:
+            return await self._begin(state, run)
+        return await self._start(state, run, attempt)
+
+    async def _begin(self, state: ClusterState, run: SuiteRun) -> commands.BeginSuiteRun | None:
+        assert run.suite is not None
+        if run.id != next(iter(state.suite_runs)) or any(cell.awaits_result for cell in state.cells.values()):
+            return None
+        try:
+            comparison = await self._support.compare(run.suite)
+        except Exception:  # The cells are worth running without it, and the exit code says what is missing.
+            LOGGER.exception("could not compare the suite %s with the running system", run.name)
+            comparison = None
+        resumed = suite_start.find_resumed_run(state, run) if run.options.resume else None
+        return commands.BeginSuiteRun(
+            term=state.term,
+            id=run.id,
+            histories=suite_start.entry_histories(state, run, run.suite, self._support.estimate_seconds),
+            comparison=comparison,
+            resumed_run=None if resumed is None else resumed.id,
+            kept=() if resumed is None else suite_start.kept_results(state, run, resumed),
+        )
+
+    async def _start(self, state: ClusterState, run: SuiteRun, attempt: Attempt) -> commands.LeaderCommand | None:
+        """Return the command that starts or refuses an attempt, or None if it has to wait."""
+        entry = run.entry(attempt.experiment)
+        assert run.suite is not None
+        assert entry is not None
+        task_id = attempt.task_id(run.id)
+        pause = self._pause if self._pause is not None and self._pause.task == task_id else _Pause(task_id, 0, 0)
+        if self._now_ms() < max(pause.until_ms, suite_rules.earliest_start_ms(run, attempt)):
+            return None
+        if suite_rules.overlapping_task(state, entry) is not None:
+            return None
+        stored = run.suite.experiment(attempt.experiment)
+        try:
+            experiment = self._support.restart_experiment(stored) if attempt.is_restart else _in_run(stored, run)
+            experiment = await look_up_targets(experiment, state, self._now_ms(), self._support.resolve_pods)
+            await self._support.check_targets(task_id, experiment)
+            # A restart is the cure for what may have caused a warning.
+            if run.heeds_warnings and not attempt.is_restart and await self._waits_for_warning(run, experiment):
+                self._pause = pause._replace(until_ms=self._now_ms() + 1000 * _WARNING_PAUSE_SECONDS)
+                return None
+        except NoQuorum, OutcomeUnknown:
+            raise  # That says nothing about the experiment.
+        except RaftchaosError as error:
+            if isinstance(error, NodeTooSlow | ApiServerFailed) and pause.busy_count < len(BUSY_PAUSES_SECONDS):
+                until_ms = self._now_ms() + 1000 * BUSY_PAUSES_SECONDS[pause.busy_count]
+                self._pause = _Pause(task_id, until_ms, pause.busy_count + 1)
+                return None
+            reason = concealer_of(stored, ()).conceal(error.message_with_remedy)
+            return commands.RefuseSuiteTask(state.term, run.id, attempt, reason)
+        return commands.StartSuiteTask(state.term, run.id, attempt, experiment)
+
+    async def _waits_for_warning(self, run: SuiteRun, experiment: ResolvedOrchestration) -> bool:
+        """Return whether to wait for a warning that the run's previous task may have caused.
+
+        Raises:
+            Refused: The warning has outlasted that wait.
+        """
+        obstacle = obstacle_for(await self._support.ask_for_warnings(), self._peer.state, experiment)
+        if obstacle is not None and self._now_ms() - run.idle_since_ms >= 1000 * MAX_WAIT_SECONDS:
+            raise Refused(describe_obstacle(obstacle))
+        return obstacle is not None
+
+    async def _result(self, state: ClusterState, run: SuiteRun, task_id: str) -> EntryResult:
+        assert run.current is not None
+        if task_id not in state.finished_tasks:
+            return suite_results.forgotten_result(task_id, self._now_ms())
+        summary = decode_summary(state.finished_tasks[task_id])
+        entry = run.entry(run.current.experiment)
+        if run.current.is_restart or entry is None or entry.cell is None:
+            return suite_results.plain_result(summary)
+        return suite_results.judge_task(run, entry.cell, summary, await self._support.reported_cell(summary))
+
+
+def _in_run(experiment: ResolvedOrchestration, run: SuiteRun) -> ResolvedOrchestration:
+    """Return an experiment whose cell names its run, so that the nodes can reuse the baselines of the cell before."""
+    if experiment.cell is None:
+        return experiment
+    return replace(experiment, cell=replace(experiment.cell, run_started_ms=run.submitted_ms))
+
+
+def _stop(state: ClusterState, run: SuiteRun, reason: StopReason) -> commands.StopSuiteRun:
+    return commands.StopSuiteRun(state.term, run.id, reason, _STOP_MESSAGES[reason])
+
+
+def _finish(state: ClusterState, run: SuiteRun) -> commands.FinishSuiteRun:
+    return commands.FinishSuiteRun(state.term, run.id, run_outcome(state, run), run.stop_reason)

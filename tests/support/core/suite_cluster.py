@@ -1,0 +1,228 @@
+"""The real suite runner on the real state machine, with simulated nodes and scripted results of cells."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any, NamedTuple, cast
+
+from msgspec.structs import replace
+
+from raftchaos.client.messages.suites import SuiteRunView
+from raftchaos.cluster.secrets import conceal_command
+from raftchaos.cluster.state.cells import CellResult
+from raftchaos.cluster.state.suite_runs import Comparison, SuiteRunOptions
+from raftchaos.cluster.state.task_summary import FinishedTask
+from raftchaos.cluster.state_machine import commands as c
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.events import Event, EventType
+from raftchaos.common.schema.reason import NameSample
+from raftchaos.common.verdict import Verdict
+from raftchaos.dependency_table.suite_view import run_view
+from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.reasons.execution import NoNodeMatched
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.observations import NoResponseInTime
+from raftchaos.experiments.reasons.steady_state import Confounded, DuringFaults, OtherTasksActive
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
+from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport
+from raftchaos.node.context import PeerContext
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
+
+RUN = "weekly-1"
+TICK_SECONDS = 0.5
+
+
+class Scripted(NamedTuple):
+    """The result that a task gets if it runs to its end."""
+
+    verdict: Verdict
+    outcome: CellOutcome
+    finding: CellFinding | None = None
+    explanation: Explanation = Explanation()
+
+
+_CONFOUNDED = Explanation.of(
+    None,
+    Confounded(DuringFaults((), NoResponseInTime("page")), OtherTasksActive(NameSample(("other",), 1))),
+)
+PASSES = Scripted(Verdict.PASSED, CellOutcome.SURVIVED)
+FAILS = Scripted(Verdict.FAILED, CellOutcome.DEGRADED, CellFinding.REQUESTS_FAILED)
+BREAKS = Scripted(Verdict.FAILED, CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN)
+DISTURBED = Scripted(Verdict.INCONCLUSIVE, CellOutcome.UNKNOWN, CellFinding.INCONCLUSIVE, _CONFOUNDED)
+MAY_HAVE_STOPPED = DISTURBED._replace(finding=CellFinding.MAY_HAVE_STOPPED)
+STAYS_DOWN = DISTURBED._replace(finding=CellFinding.DEPENDENCY_STAYED_DOWN)
+NO_EVIDENCE = DISTURBED._replace(explanation=Explanation.of(None, NoNodeMatched()))
+UNHEALTHY = NO_EVIDENCE._replace(finding=CellFinding.UNHEALTHY_BEFORE)
+NOT_APPLICABLE = Scripted(Verdict.INCONCLUSIVE, CellOutcome.NOT_APPLICABLE)
+
+
+def cell_experiment(
+    name: str, *, seconds: float = 1.0, digest: str = "1", acceptance: str | None = None, **changes: Any
+) -> ResolvedOrchestration:
+    """Return the experiment of the cell that a name such as `shop-redis-slow` stands for."""
+    service, dependency, fault = name.split("-", 2)
+    cell = CellDefinition(service, dependency, fault, acceptance, source_digest=digest)
+    return orchestration("parallel", step("one", seconds), name=name, cell=cell, **changes)
+
+
+def suite_of(*experiments: str | ResolvedOrchestration, name: str = "weekly", **changes: Any) -> ResolvedSuite:
+    """Return a suite of experiments, or of the cells with these names."""
+    resolved = (cell_experiment(item) if isinstance(item, str) else item for item in experiments)
+    return ResolvedSuite(name, tuple(resolved), **changes)
+
+
+class SuiteCluster(StateMachineDriver):
+    """A cluster of one node whose leader runs suites."""
+
+    def __init__(self) -> None:
+        super().__init__(1)
+        self.script: dict[str, list[Scripted]] = defaultdict(list)
+        """The next results of each experiment. Without one, it passes."""
+        self.lookup_errors: dict[str, list[RaftchaosError]] = defaultdict(list)
+        self.comparison: Comparison | Exception = Comparison()
+        self.warnings = SimpleNamespace(warnings=[], unchecked_nodes=[], unchecked_objectives=[])
+        self.has_reports = True
+        self.started: list[str] = []
+        """The names of the experiments whose tasks were submitted, in their order."""
+        self.started_ms: list[int] = []
+        self._results: dict[str, Scripted] = {}
+        self._plan = self.planner
+        self.planner = self._plan_with_script
+        self.machine.events.subscribe(self._note_submission)
+        self._runner = self._new_runner()
+
+    def elect(self) -> None:
+        """Let a new leader take over, which remembers nothing."""
+        self.term += 1
+        self.must(c.LeaderStarted(self.term, "n1"))
+        self._runner = self._new_runner()
+
+    def begin(self, suite: ResolvedSuite, run_id: str = RUN, **options: Any) -> None:
+        """Submit a run."""
+        self.must(c.SubmitSuiteRun(run_id, suite, SuiteRunOptions(**options)))
+
+    def complete(self, suite: ResolvedSuite, run_id: str = RUN, **options: Any) -> SuiteRunView:
+        """Submit a run, and return it once it has finished. `started` then lists only its tasks."""
+        self.started.clear()
+        self.started_ms.clear()
+        self.begin(suite, run_id, **options)
+        return self.wait(run_id)
+
+    def wait(self, run_id: str = RUN) -> SuiteRunView:
+        """Return a run once it has finished."""
+        self.advance_until(lambda: run_id not in self.state.suite_runs)
+        return self.view(run_id)
+
+    def view(self, run_id: str = RUN) -> SuiteRunView:
+        """Return the view of a run."""
+        return run_view(self.state, self.state.find_suite_run(run_id), self.now_ms)
+
+    def advance(self, seconds: float) -> None:
+        """Let the leader and the nodes work for some time."""
+        end_ms = self.now_ms + int(1000 * seconds)
+        self.advance_until(lambda: self.now_ms >= end_ms, seconds + 1)
+
+    def advance_until(self, reached: Callable[[], object], seconds: float = 400.0) -> None:
+        """Let the leader and the nodes work until a condition holds, and fail after `seconds`."""
+        end_ms = self.now_ms + int(1000 * seconds)
+        while not reached():
+            assert self.now_ms < end_ms, f"never reached: {self.started}"
+            self._record_cells()
+            round_of_runner = self._runner.advance()
+            try:
+                round_of_runner.send(None)  # Nothing that it awaits here has to wait.
+            except StopIteration:
+                self.pass_time(TICK_SECONDS)
+
+    def _new_runner(self) -> SuiteRunner:
+        support = SuiteSupport(
+            compare=self._compare,
+            estimate_seconds=lambda experiment: experiment.steps[0].duration_seconds + 2,
+            restart_experiment=self._restart_experiment,
+            resolve_pods=self._resolve,
+            check_targets=self._check_targets,
+            ask_for_warnings=self._ask_for_warnings,
+            reported_cell=self._reported_cell,
+        )
+        return SuiteRunner(cast(PeerContext, _Peer(self)), support, acting=lambda: True)
+
+    def _note_submission(self, event: Event) -> None:
+        if event.type is EventType.TASK_SUBMITTED:
+            name = event.data["name"]
+            self.started.append(name)
+            self.started_ms.append(event.wall_ms)
+            self._results[event.task] = self.script[name].pop(0) if self.script[name] else PASSES
+
+    def _plan_with_script(self, *arguments: Any) -> list[c.Command]:
+        planned = self._plan(*arguments)
+        for index, command in enumerate(planned):
+            if isinstance(command, c.FinishTask) and command.summary.status is TaskStatus.COMPLETED:
+                result = self._results[command.id]
+                summary = replace(command.summary, verdict=result.verdict, explanation=result.explanation)
+                planned[index] = replace(command, summary=summary)
+        return planned
+
+    def _record_cells(self) -> None:
+        for stored in [stored for stored in self.state.cells.values() if stored.awaits_result]:
+            summary = self.result(stored.task)
+            cell = self._cell(summary)
+            result = CellResult(summary.id, summary.ended_ms, cell.verdict or summary.verdict, cell.outcome.value)
+            history = stored.history.after(result, is_conclusive=cell.is_conclusive)
+            self.must(c.RecordCellResult(self.term, summary.id, history))
+
+    def _cell(self, summary: FinishedTask) -> TableCell:
+        service, dependency, fault = summary.name.split("-", 2)
+        result = self._results[summary.id] if summary.status is TaskStatus.COMPLETED else NO_EVIDENCE
+        return TableCell(
+            position=CellPosition(service, dependency, FaultKind(fault)),
+            experiment=summary.name,
+            outcome=result.outcome,
+            finding=result.finding,
+            task=summary.id,
+            verdict=result.verdict,
+            advice="Set a timeout. " * 400,
+        )
+
+    async def _reported_cell(self, summary: FinishedTask) -> TableCell | None:
+        return self._cell(summary) if self.has_reports else None
+
+    async def _compare(self, suite: ResolvedSuite) -> Comparison:
+        if isinstance(self.comparison, Exception):
+            raise self.comparison
+        return self.comparison
+
+    async def _resolve(self, experiment: ResolvedOrchestration) -> ResolvedOrchestration:
+        if errors := self.lookup_errors[experiment.name]:
+            raise errors.pop(0)
+        return experiment
+
+    async def _check_targets(self, task: str, experiment: ResolvedOrchestration) -> None:
+        pass
+
+    async def _ask_for_warnings(self) -> Any:
+        return self.warnings
+
+    def _restart_experiment(self, experiment: ResolvedOrchestration) -> ResolvedOrchestration:
+        assert experiment.cell is not None
+        return replace(experiment, name=f"restart-{experiment.cell.service}", cell=None)
+
+
+class _Peer:
+    """The part of `PeerContext` that the runner uses."""
+
+    def __init__(self, cluster: SuiteCluster) -> None:
+        self._cluster = cluster
+        self.clock = SimpleNamespace(wall=lambda: cluster.now_ms / 1000)
+        self.log = SimpleNamespace(on_applied=lambda _: None, on_change=lambda _: None)
+
+    @property
+    def state(self) -> Any:
+        return self._cluster.state
+
+    async def propose(self, command: c.Command) -> Any:
+        return SimpleNamespace(result=self._cluster.do(conceal_command(self.state, command)))
