@@ -1,7 +1,7 @@
 """Judge the cell of the dependency table that a finished task has tested.
 
-This happens when the task's report is collected. The report carries the cell, and both the leader, which stores it, and
-`raftchaos run`, which prints it, take it from there.
+`merge_report` in `raftchaos.node.observation.report_collector` calls this when it collects the task's report. The
+report carries the cell, and whoever stores or prints the cell takes it from there.
 
 A cell claims only what was seen. Any probe can show that a service degraded or stayed broken, but only the `service`
 probe shows that requests or work have met the fault. Without that, passing checks prove nothing.

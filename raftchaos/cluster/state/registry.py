@@ -1,6 +1,6 @@
-"""The entries of the node registry, which is the field `nodes` of the replicated state.
+"""The entries of the node registry, which is `ExecutionState.nodes` in the module `execution`.
 
-The commands that change it are applied in `raftchaos.cluster.state_machine.apply.nodes`.
+`admit_node` and the other handlers that change it are in `raftchaos.cluster.state_machine.apply.nodes`.
 """
 
 from __future__ import annotations

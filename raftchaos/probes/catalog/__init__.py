@@ -27,7 +27,17 @@ from typing import Final, Literal, get_args
 from raftchaos.probes.catalog.base import UNSUPPORTED_PROBE, ProbeType
 
 ProbeName = Literal[
-    "service", "traffic", "http", "tcp", "prometheus", "alert", "kubernetes", "health", "command", "process", "file"
+    "service",
+    "traffic",
+    "http",
+    "tcp",
+    "prometheus",
+    "alert",
+    "kubernetes",
+    "health",
+    "command",
+    "process",
+    "file",
 ]
 """The probe types, with the most commonly needed ones first."""
 PROBES: Final[tuple[str, ...]] = get_args(ProbeName)

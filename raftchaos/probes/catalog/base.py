@@ -304,7 +304,11 @@ class Network(Protocol):
         ...
 
     async def exchange(self, address: str, request: bytes, *, until: bytes) -> bytes:
-        """Send bytes to HOST:PORT on a new TCP connection, and read until the answer contains `until` or ends."""
+        """Send bytes to HOST:PORT on a new TCP connection, and read until the answer contains `until` or ends.
+
+        Pass the terminator of any answer, such as a line break, rather than the expected text. An answer that neither
+        contains it nor ends counts as no response.
+        """
         ...
 
 
