@@ -169,15 +169,16 @@ class _CommandWithProgram(click.Command):
     "consents",
     type=click.Choice([consent.value for consent in Consent]),
     multiple=True,
-    help="With --service: accept this side effect of a dependency's errors or restart. Repeatable.",
+    help="With --service: accept this side effect of a dependency's errors, or of a restart. Repeatable.",
 )
 @click.option(
     "--restart-command",
     "restart_commands",
-    metavar="DEPENDENCY COMMAND",
+    metavar="NAME COMMAND",
     type=(str, str),
     multiple=True,
-    help="With --service: restart a dependency with this command from the peer's --plugins folder. Repeatable.",
+    help="With --service: restart the service or a dependency with this command from the peer's --plugins folder. "
+    "Repeatable.",
 )
 @click.option(
     "--dns-name",

@@ -63,7 +63,7 @@ def init_all(
         print_notes(discovery_notes(service_map, plan.service))
     remember_earlier_services(folder, system.omitted.get(Omission.MAYBE_EXCLUDED, ()))
     if has_terminal() and not options.consents:
-        consents = ask_for_consents(list({each.name: each for plan in plans for each in plan.dependencies}.values()))
+        consents = ask_for_consents(plans)
         plans = [plan._replace(consents=consents) for plan in plans]
     files: list[Path] = []
     for plan in plans:

@@ -33,6 +33,10 @@ _CONSENT_QUESTIONS: Final = {
         "An experiment can restart {names}. That interrupts all of its clients, and loses data that is not saved. "
         "Allow it?"
     ),
+    Consent.RESTART_SERVICE: (
+        "raftchaos can restart {names}, to test a start during an outage, and to go on after an experiment has left it "
+        "broken. That interrupts its clients and its work. Allow it?"
+    ),
 }
 _SHELL_SYNTAX: Final = re.compile(r"^\w+=|[|&;<>()$`*?~]")
 """Matches a command that only a shell can run, such as `PORT=8000 npm start` or `cd shop && npm start`."""
@@ -72,9 +76,9 @@ def prompt_page() -> Service:
     return _prompt("   URL", parse_service_location)
 
 
-def prompt_consent(consent: Consent, dependencies: Sequence[str]) -> bool:
-    """Ask whether the experiments on these dependencies may have a side effect. The default is no."""
-    return click.confirm(sanitize(_CONSENT_QUESTIONS[consent].format(names=", ".join(dependencies))), err=True)
+def prompt_consent(consent: Consent, names: Sequence[str]) -> bool:
+    """Ask whether the experiments on these services or dependencies may have a side effect. The default is no."""
+    return click.confirm(sanitize(_CONSENT_QUESTIONS[consent].format(names=", ".join(names))), err=True)
 
 
 def prompt_login(form_url: str) -> FormCredentials | None:

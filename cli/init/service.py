@@ -45,7 +45,7 @@ from raftchaos.onboarding.project_files import (
 from raftchaos.onboarding.service_experiments import (
     PlannedExperiment,
 )
-from raftchaos.onboarding.service_plan import READ_ONLY_FAULTS, Dependency, ServicePlan
+from raftchaos.onboarding.service_plan import READ_ONLY_FAULTS, ServicePlan
 from raftchaos.reports.fixes import AUDIT_EXAMPLE
 
 
@@ -94,7 +94,7 @@ def init_service(
         check_application_owner(folder / APPLICATION_FILE_NAME, plan.service.name)
     check_overwrite(signed_files(folder, plan.service.name), force)
     if has_terminal() and not options.consents:
-        plan = plan._replace(consents=ask_for_consents(plan.dependencies))
+        plan = plan._replace(consents=ask_for_consents([plan]))
     experiments = accepted_experiments(plan, draft, peers)
     files = report_files(write_experiments(folder, plan.service.name, experiments, texts, force=force))
     print_notes([*plan_notes(plan), *restart_and_address_notes(plan), _audit_note(plan), _store_secrets(draft, folder)])
@@ -152,8 +152,9 @@ def accepted_experiments(plan: ServicePlan, draft: ApplicationDraft | None, peer
     return result.accepted
 
 
-def ask_for_consents(dependencies: Sequence[Dependency]) -> frozenset[Consent]:
-    """Ask in the terminal for the consents that these dependencies need, and return those that the user gives."""
+def ask_for_consents(plans: Sequence[ServicePlan]) -> frozenset[Consent]:
+    """Ask in the terminal for the consents that these plans need, and return those that the user gives."""
+    dependencies = {dependency.name: dependency for plan in plans for dependency in plan.dependencies}.values()
     given = set()
     for consent in (Consent.CLOSE_DATABASE_CONNECTIONS, Consent.DISABLE_TLS):
         names = [dependency.name for dependency in dependencies if consent in dependency.relevant_consents]
@@ -163,6 +164,9 @@ def ask_for_consents(dependencies: Sequence[Dependency]) -> frozenset[Consent]:
     restartable = [dependency.name for dependency in dependencies if dependency.can_be_restarted]
     if restartable and prompt_consent(Consent.RESTART_DEPENDENCY, restartable):
         given.add(Consent.RESTART_DEPENDENCY)
+    services = [plan.service.name for plan in plans if plan.can_restart_service]
+    if services and prompt_consent(Consent.RESTART_SERVICE, services):
+        given.add(Consent.RESTART_SERVICE)
     return frozenset(given)
 
 

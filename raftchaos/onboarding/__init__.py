@@ -7,6 +7,7 @@ For services that are running, these modules lead from a service map to document
 - `planning` makes the `service_plan` of one service, and `all_services` those of a whole system. Start reading here.
 - `system_programs` tells the platform's own programs from the services to test.
 - `service_experiments` turns a plan into documents, with the faults of each event from `dependency_events`.
+- `service_restart` makes the experiment that restarts a service which another has left broken.
 - `left_out_events` says why a dependency does not get an event.
 - `audit_load` describes the requests that show whether a worker loses jobs.
 

@@ -14,7 +14,14 @@ from raftchaos.experiments.table_cells import FaultKind
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.http_request import Json
-from raftchaos.onboarding.service_plan import ERROR_FAULTS, OUTAGE_SECONDS, READ_ONLY_FAULTS, Dependency, ServicePlan
+from raftchaos.onboarding.service_plan import (
+    ERROR_FAULTS,
+    OUTAGE_SECONDS,
+    READ_ONLY_FAULTS,
+    RESTART_SECONDS,
+    Dependency,
+    ServicePlan,
+)
 
 _DELAY_MS: Final = 2000
 """Well above the usual latency limit. Below it, a cell would depend on whether a check had to open a connection."""
@@ -25,8 +32,6 @@ _SHORT_OUTAGE_COUNT: Final = 3
 """Some defects show only if a connection is lost at a certain moment, or for the second time."""
 _FAILOVER_SECONDS: Final = 240
 """The upper limit of a step that ends once the service has recovered. It allows for a slow TCP keep-alive."""
-_RESTART_SECONDS: Final = 180
-"""The longest wait for a restarted dependency: twice the time after which systemd kills one that does not stop."""
 
 
 class Event(NamedTuple):
@@ -100,7 +105,7 @@ def _restart(plan: ServicePlan, dependency: Dependency) -> Event | None:
         fault_type = "pod_kill"
         namespace, _, _ = dependency.name.partition("/")
         targets = {"targetPods": {"namespace": namespace, "count": 1}}
-    step = fault_step("restarts", fault_type, _RESTART_SECONDS, parameters)
+    step = fault_step("restarts", fault_type, RESTART_SECONDS, parameters)
     return Event("restarts", [step], [Consent.RESTART_DEPENDENCY], targets=targets)
 
 

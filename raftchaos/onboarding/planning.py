@@ -29,7 +29,7 @@ class ServiceOptions(NamedTuple):
     consents: frozenset[Consent] = frozenset()
     outage_seconds: int | None = None
     restart_commands: Sequence[tuple[str, str]] = ()
-    """The dependencies for which the user has given a command that restarts them, each with that command."""
+    """The service or the dependencies for which the user has given a restart command, each with that command."""
     host_names: Sequence[tuple[str, str]] = ()
     """The dependencies for which the user has given the name that the service looks up, each with that name."""
 
@@ -48,6 +48,8 @@ def plan_service(
         UsageError: The name is ambiguous, or an option is invalid or names an unknown dependency.
     """
     service = find_service(service_map, name)
+    own_commands = [pair for pair in options.restart_commands if service_map.services_named(pair[0]) == [service]]
+    options = options._replace(restart_commands=[pair for pair in options.restart_commands if pair not in own_commands])
     dependencies = _declare(name, find_dependencies(service_map, service), service_map, options)
     if not dependencies and not can_cut_off_instance(service):
         raise NotFound(f"{service.name} called no other server over TCP, so there is nothing to test", hint=WATCH_HINT)
@@ -59,6 +61,7 @@ def plan_service(
         consents=options.consents,
         outage_seconds=options.outage_seconds,
         environments=environments,
+        restart_command=next((_parse_restart_command(text) for _, text in reversed(own_commands)), ()),
     )
 
 

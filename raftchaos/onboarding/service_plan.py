@@ -14,6 +14,8 @@ STEP_SECONDS: Final = 15
 """The usual length of a fault: three times the outage that a probe tolerates, so that a longer one is certain."""
 OUTAGE_SECONDS: Final = 65
 """The usual length of the long outage. Many clients give up reconnecting after a minute or less."""
+RESTART_SECONDS: Final = 180
+"""The longest wait for a restart: twice the time after which systemd kills a unit that does not stop."""
 ERROR_FAULTS: Final[Mapping[str | None, tuple[str, Json]]] = {
     "http": ("http_error", {"statusCode": 503}),
     "redis": ("redis_error", {"error": "loading"}),
@@ -95,6 +97,13 @@ class ServicePlan(NamedTuple):
     """The load that queues jobs and looks for lost ones, if the user has described one."""
     outage_seconds: int | None = None
     """The length of the long outage, if the user has chosen one."""
+    restart_command: tuple[str, ...] = ()
+    """The command from the peer's plug-in folder that restarts the service, if the user has given one."""
+
+    @property
+    def can_restart_service(self) -> bool:
+        """Whether something is known to start the service again."""
+        return bool(self.restart_command) or self.service.kind is not ServiceKind.PROGRAM
 
     def missing_consents(self, dependency: Dependency) -> list[Consent]:
         """Return the consents that a dependency's errors may need, and that the user has not given."""

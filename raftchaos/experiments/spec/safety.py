@@ -59,13 +59,13 @@ class Safety(SpecModel):
         "pods stay in their service.",
     ] = []
     allow: Annotated[
-        list[Literal["closeDatabaseConnections", "disableTls", "restartDependency"]],
+        list[Literal["closeDatabaseConnections", "disableTls", "restartDependency", "restartService"]],
         UNIQUE_ITEMS,
         "Side effects that a proxy fault on pods, or a fault with `dependency` or `externalHost`, may have. "
         "closeDatabaseConnections: closes connections that are not known to be HTTP, which can lose a transaction; "
         "disableTls: makes a database's clients connect without TLS, so that their statements can be read; "
         "restartDependency: restarts the dependency that a step names, which affects all of its clients and may lose "
-        "data.",
+        "data; restartService: restarts the service that a step names, which interrupts its clients and its work.",
     ] = []
 
     def to_limits(self) -> SafetyLimits:

@@ -525,7 +525,7 @@ def _build_experiment(
                 nested_step = nested[step.orchestration].steps[index]
                 resolved_step = embed_nested_step(step.name, nested_step, tuple(spec.safety.disable_safeguards), when)
             steps.append(resolved_step)
-    traffic_faults = [fault for step in steps for fault in step.faults if fault.restarted_dependency is None]
+    traffic_faults = [fault for step in steps for fault in step.faults if fault.restarted_name is None]
     names_service = any(fault.common.service or fault.common.dependency for fault in traffic_faults)
     follows_service = names_service and CoordinationMode(spec.coordination_mode) is not CoordinationMode.PEER_TO_PEER
     retarget = follows_service if spec.retarget is None else spec.retarget == "replacements"

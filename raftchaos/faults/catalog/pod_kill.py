@@ -8,7 +8,7 @@ from msgspec import Meta
 
 from raftchaos.common.schema.fault_type import OneShotParameters
 from raftchaos.common.schema.values import ServiceName
-from raftchaos.common.schema.violations import FieldConflict, Violation
+from raftchaos.common.schema.violations import ExclusiveFields, FieldConflict, Violation
 from raftchaos.faults.parameters.host_fault_type import HostFaultType
 
 
@@ -28,10 +28,16 @@ class PodKillParameters(OneShotParameters):
         "a controller. If they are not replaced in time, the task is inconclusive. Requires "
         "`safety: {allow: [restartDependency]}`.",
     ] = None
+    service: Annotated[
+        ServiceName | None,
+        "Like `dependency`, for the workload that is being tested. Requires `safety: {allow: [restartService]}`.",
+    ] = None
 
     def validate(self) -> Violation | None:
-        if self.dependency is not None and self.every is not None:
-            return FieldConflict("dependency without every")
+        if self.dependency is not None and self.service is not None:
+            return ExclusiveFields(("service", "dependency"))
+        if (self.dependency or self.service) is not None and self.every is not None:
+            return FieldConflict("service or dependency without every")
         return super().validate()
 
 
@@ -47,5 +53,5 @@ FAULT = HostFaultType(
     activity_phrase="when deleting it",
     affects_calls_unevenly=False,
     stays_in_pods=True,
-    restarts_dependency=True,
+    restarts_by_name=True,
 )

@@ -67,7 +67,7 @@ class PodKill(CatalogFault[PodKillParameters]):
         ready_pods = _list_ready_pods(server, node.pods)
         for pod in node.pods:
             metadata = fetch_pod(server, pod)["metadata"]
-            if parameters.dependency is not None and controller_of(metadata) is None:
+            if (parameters.dependency or parameters.service) is not None and controller_of(metadata) is None:
                 raise Refused(
                     f"the pod {pod} has no controller, so nothing would start it again",
                     hint="run it in a Deployment or a StatefulSet",
@@ -78,8 +78,8 @@ class PodKill(CatalogFault[PodKillParameters]):
         return tuple(sorted(f"pod:{pod}" for pod in node.pods))
 
     def traffic_access(self, parameters: PodKillParameters, target: str) -> TrafficAccess:
-        """Return that a dependency is restarted, if the parameters name one."""
-        return TrafficAccess(restarted_dependency=parameters.dependency)
+        """Return that a service or a dependency is restarted, if the parameters name one."""
+        return TrafficAccess(restarted_dependency=parameters.dependency, restarted_service=parameters.service)
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Return no steps, because a deletion cannot be reverted."""

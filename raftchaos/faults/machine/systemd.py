@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from collections.abc import Collection, Sequence
 from typing import Final
@@ -13,7 +14,9 @@ from raftchaos.faults.machine.containers import read_cgroup_file
 from raftchaos.faults.machine.procfs import ProcessStatus, iter_processes
 
 _SYSTEMCTL_TIMEOUT_SECONDS: Final = 5.0
-_PROPERTIES: Final = ("LoadState", "ControlGroup")
+_PROPERTIES: Final = ("LoadState", "ControlGroup", "ActiveState", "Type")
+_SERVICE_NAME: Final = re.compile(r"\w[\w:.@\\-]*\.service", re.ASCII)
+"""The name of a single unit. `systemctl` would expand a pattern."""
 
 
 def unit_processes(unit: str, own_pids: Collection[int]) -> list[ProcessStatus]:
@@ -43,9 +46,19 @@ def unit_processes(unit: str, own_pids: Collection[int]) -> list[ProcessStatus]:
     return members
 
 
-def restart_command(units: Sequence[str]) -> list[str]:
-    """Return the command that restarts units. It never starts a stopped one, and systemd finishes it in any case."""
-    return ["systemctl", "try-restart", "--", *units]
+def has_failed(unit: str) -> bool:
+    """Return whether a unit that should keep running has ended with an error. One that was stopped has not."""
+    properties = _unit_properties(unit) if _SERVICE_NAME.fullmatch(unit) else {}
+    return properties.get("ActiveState") == "failed" and properties.get("Type") != "oneshot"
+
+
+def restart_command(units: Sequence[str], *, may_start: bool = False) -> list[str]:
+    """Return the command that restarts units, which systemd finishes in any case.
+
+    Args:
+        may_start: Whether a unit that is not running is started, instead of being left alone.
+    """
+    return ["systemctl", "restart" if may_start else "try-restart", "--", *units]
 
 
 def is_in_cgroup(cgroup_text: str | None, cgroup: str) -> bool:

@@ -1,7 +1,7 @@
-"""The part of `process_restart` that concerns a dependency: who restarts it, and when it is back.
+"""The part of `process_restart` that concerns a named service or dependency: who restarts it, and when it is back.
 
-A dependency is never stopped and started in two steps. Its supervisor, or the operator's command, gets one request for
-both, so it also starts if raftchaos is killed in between. All functions and methods block.
+Neither is ever stopped and started in two steps. Its supervisor, or the operator's command, gets one request for both,
+so it also starts if raftchaos is killed in between. All functions and methods block.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
-from raftchaos.common.errors import InjectionFailed, Refused
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused
 from raftchaos.common.network.container_engine import EngineVersion, is_removed_when_stopped, read_engine_version
 from raftchaos.common.subprocesses import spawn
 from raftchaos.faults.discovery.naming import parse_cgroups
@@ -19,6 +19,7 @@ from raftchaos.faults.machine import containers, procfs, systemd
 from raftchaos.faults.machine.procfs import ProcessStatus
 from raftchaos.faults.process import container_restart
 from raftchaos.faults.process.replacement import ProcessSnapshot
+from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.results.inventory import LocalService, ServiceKind
 
 _COMMAND_HINT: Final = (
@@ -40,21 +41,45 @@ _MAX_GREETING_BYTES: Final = 65_536
 
 def listening_processes(instances: Sequence[LocalService]) -> list[ProcessStatus]:
     """Return the processes of a dependency that listen, without their workers, which may come and go at any time."""
-    processes = list(filter(None, (procfs.read_process(pid) for instance in instances for pid in instance.pids)))
+    processes = _processes_of(instances)
     listening_pids = {pid for pid, listeners in procfs.listeners_by_pid(processes).items() if listeners}
     return [process for process in processes if process.pid in listening_pids and process.parent not in listening_pids]
 
 
-def supervisor_command(instances: Sequence[LocalService], own_pids: frozenset[int]) -> list[str]:
-    """Return the command with which systemd or the container engine restarts the instances of a dependency.
+def main_processes(instances: Sequence[LocalService]) -> list[ProcessStatus]:
+    """Return the processes of a service that listen, or else those that no other of its processes has started."""
+    processes = _processes_of(instances)
+    pids = {process.pid for process in processes}
+    return listening_processes(instances) or [process for process in processes if process.parent not in pids]
+
+
+def _processes_of(instances: Sequence[LocalService]) -> list[ProcessStatus]:
+    return list(filter(None, (procfs.read_process(pid) for instance in instances for pid in instance.pids)))
+
+
+def start_command(name: str) -> list[str]:
+    """Return the command that starts a service without processes. Raises `NotFound` unless its unit has failed."""
+    unit = f"{name.removesuffix('.service')}.service"
+    if capabilities.unsupported_reason(["systemd"]) or not systemd.has_failed(unit):
+        raise NotFound(f"the service {name} does not run on this node, and is no unit that failed", hint=_COMMAND_HINT)
+    return systemd.restart_command([unit], may_start=True)
+
+
+def supervisor_command(
+    instances: Sequence[LocalService], own_pids: frozenset[int], *, may_start: bool = False
+) -> list[str]:
+    """Return the command with which systemd or the container engine restarts some running instances.
+
+    Args:
+        may_start: Whether a unit is started even if it has ended meanwhile, as another fault of the step may cause.
 
     Raises:
-        Refused: Nothing is known to start the dependency again.
+        Refused: Nothing is known to start them again.
     """
     name = instances[0].name
     kinds = {instance.kind for instance in instances}
     if kinds == {ServiceKind.UNIT}:
-        return systemd.restart_command(_units_of(name, listening_processes(instances), own_pids))
+        return systemd.restart_command(_units_of(name, main_processes(instances), own_pids), may_start=may_start)
     if kinds <= {ServiceKind.COMPOSE, ServiceKind.CONTAINER}:
         container_ids = sorted({container_id for instance in instances for container_id in instance.container_ids})
         return spawn.python_command("-m", container_restart.__name__, _engine_of(name, container_ids), *container_ids)
@@ -120,13 +145,11 @@ class RestartWatch(Protocol):
 
 
 class ProcessWatch:
-    """Watches a dependency on this node by its listening processes."""
+    """Watches a service or a dependency on this node by its main processes."""
 
-    def __init__(
-        self, processes: Sequence[ProcessStatus], find_instances: Callable[[], Sequence[LocalService]]
-    ) -> None:
+    def __init__(self, processes: Sequence[ProcessStatus], reselect: Callable[[], Sequence[ProcessStatus]]) -> None:
         self._snapshot = ProcessSnapshot.capture(processes)
-        self._find_instances = find_instances
+        self._reselect = reselect
 
     def count_stopped(self) -> int:
         """Return how many of the original processes have exited."""
@@ -135,9 +158,28 @@ class ProcessWatch:
     def is_back(self) -> bool:
         """Return whether all original processes have exited, and others listen on their ports."""
         pids = [process.pid for process in self._snapshot.processes]
-        return not self._snapshot.is_awaiting_replacement(
-            pids, lambda: listening_processes(self._find_instances()), terminating=True
-        )
+        return not self._snapshot.is_awaiting_replacement(pids, self._reselect, terminating=True)
+
+    def close(self) -> None:
+        """Do nothing, since the watch holds nothing open."""
+
+
+class StartWatch:
+    """Watches a service on this node that has no process, until it has one."""
+
+    def __init__(self, select: Callable[[], Sequence[ProcessStatus]]) -> None:
+        self._select = select
+        self._has_started = False
+
+    def count_stopped(self) -> int:
+        """Return 1 once the service has started, since only that shows an effect, and until then 0."""
+        return int(self._has_started)
+
+    def is_back(self) -> bool:
+        """Return whether the service has a process."""
+        is_running = bool(self._select())
+        self._has_started |= is_running
+        return is_running
 
     def close(self) -> None:
         """Do nothing, since the watch holds nothing open."""

@@ -2,7 +2,7 @@
 
 A successful command does not prove that the service was restarted. A process counts as restarted only once it has
 exited, and the counter `affected` is the number of such processes. `dependency_restart` has what is peculiar to the
-parameter `dependency`.
+parameters `service` and `dependency`.
 
 The fault's parameters are defined in `raftchaos.faults.catalog.process_restart`.
 """
@@ -30,7 +30,7 @@ from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.machine import containers, selector, systemd
 from raftchaos.faults.machine.procfs import ProcessStatus
 from raftchaos.faults.process import dependency_restart, own_container
-from raftchaos.faults.process.dependency_restart import ConnectionWatch, ProcessWatch, RestartWatch
+from raftchaos.faults.process.dependency_restart import ConnectionWatch, ProcessWatch, RestartWatch, StartWatch
 from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.spec.traffic_access import TrafficAccess
@@ -74,8 +74,8 @@ class _Restart:
 
 
 @dataclass(slots=True)
-class _DependencyRestart:
-    """The state of one injection with `dependency`. Its methods mean the same as those of `_Restart`."""
+class _NamedRestart:
+    """The state of one injection with `service` or `dependency`. Its methods are like those of `_Restart`."""
 
     watch: RestartWatch
     command: spawn.Process | None = None
@@ -99,8 +99,8 @@ class _DependencyRestart:
 
 
 @dataclass(frozen=True, slots=True)
-class _ResolvedDependency:
-    """The command that restarts a dependency, and the blocking function that begins to watch it."""
+class _RestartPlan:
+    """The command that restarts a service or a dependency, and the blocking function that begins to watch it."""
 
     command: list[str]
     start_watch: Callable[[], RestartWatch]
@@ -109,13 +109,13 @@ class _ResolvedDependency:
 class ProcessRestart(CatalogFault[ProcessRestartParameters]):
     """A one-shot fault that restarts a service.
 
-    Its targets are `unit:<name>`, `command:<file name>` and `dependency:<name>`.
+    Its targets are `unit:<name>`, `command:<file name>`, `service:<name>` and `dependency:<name>`.
     """
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, ProcessRestartParameters, host)
-        self._restarts: dict[tuple[str, str], _Restart | _DependencyRestart] = {}
-        self._dependencies: TargetCache[_ResolvedDependency] = TargetCache()
+        self._restarts: dict[tuple[str, str], _Restart | _NamedRestart] = {}
+        self._plans: TargetCache[_RestartPlan] = TargetCache()
 
     def unsupported_reason(self) -> str | None:
         """Return why the fault is unsupported, or None if there is systemd, a container engine or a plug-in folder."""
@@ -125,13 +125,16 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
         return f"{systemd_problem}, and the peer has no plug-in folder for restart commands"
 
     def resolve(self, parameters: ProcessRestartParameters, node: NodeContext) -> tuple[str, ...]:
-        """Return the dependency, the systemd unit or the command as the target.
+        """Return the service, the dependency, the systemd unit or the command as the target.
 
         The unit or command must exist, and the processes to restart must not include raftchaos itself.
         """
         if parameters.dependency is not None:
-            self._dependencies[_dependency_key(parameters)] = self._resolve_dependency(parameters)
+            self._plans[_plan_key(parameters)] = self._resolve_dependency(parameters)
             return (selector.make_target_name("dependency", parameters.dependency),)
+        if parameters.service is not None:
+            self._plans[_plan_key(parameters)] = self._resolve_service(parameters)
+            return (selector.make_target_name("service", parameters.service),)
         running = self._select(parameters)
         if parameters.unit is not None:
             if not running:  # A restart would start a stopped unit, even one that powers off the machine.
@@ -142,10 +145,10 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
             return (selector.make_target_name("unit", parameters.unit),)
         return (selector.make_target_name("command", self._program(parameters).name),)
 
-    def _resolve_dependency(self, parameters: ProcessRestartParameters) -> _ResolvedDependency:
+    def _resolve_dependency(self, parameters: ProcessRestartParameters) -> _RestartPlan:
         name = str(parameters.dependency)
         if address := Selection(dependency=name).called_address:
-            return _ResolvedDependency(self._plugin_command(parameters), partial(ConnectionWatch, address))
+            return _RestartPlan(self._plugin_command(parameters), partial(ConnectionWatch, address))
         find_instances = partial(self._host.services.find_local_servers, name)
         instances = find_instances()
         own_pids = self._host.own_pids()
@@ -154,11 +157,29 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
             command = dependency_restart.supervisor_command(instances, own_pids)
         else:
             command = self._plugin_command(parameters)
-        return _ResolvedDependency(command, partial(ProcessWatch, processes, find_instances))
+        return _RestartPlan(
+            command, partial(ProcessWatch, processes, lambda: dependency_restart.listening_processes(find_instances()))
+        )
+
+    def _resolve_service(self, parameters: ProcessRestartParameters) -> _RestartPlan:
+        name = str(parameters.service)
+        find_instances = partial(self._host.services.find_local_instances, name)
+
+        def select() -> list[ProcessStatus]:
+            return dependency_restart.main_processes(find_instances())
+
+        own_command = None if parameters.command is None else self._plugin_command(parameters)
+        instances = find_instances()
+        if not instances:
+            return _RestartPlan(own_command or dependency_restart.start_command(name), partial(StartWatch, select))
+        own_pids = self._host.own_pids()
+        processes = selector.check_selection(dependency_restart.main_processes(instances), own_pids, name)
+        command = own_command or dependency_restart.supervisor_command(instances, own_pids, may_start=True)
+        return _RestartPlan(command, partial(ProcessWatch, processes, select))
 
     def traffic_access(self, parameters: ProcessRestartParameters, target: str) -> TrafficAccess:
-        """Return that a dependency is restarted, if the parameters name one."""
-        return TrafficAccess(restarted_dependency=parameters.dependency)
+        """Return that a service or a dependency is restarted, if the parameters name one."""
+        return TrafficAccess(restarted_dependency=parameters.dependency, restarted_service=parameters.service)
 
     def _select(self, parameters: ProcessRestartParameters) -> list[ProcessStatus]:
         """Return the processes to restart."""
@@ -193,12 +214,12 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
     ) -> None:
         """Start the restart. The method may return before a slow service has stopped."""
         await self.forget(key, target)
-        restart: _Restart | _DependencyRestart
-        if parameters.dependency is not None:
-            dependency = self._dependencies[_dependency_key(parameters)]
-            watch = await asyncio.to_thread(dependency.start_watch)
-            restart = _DependencyRestart(watch, command_seen_at=time.monotonic())
-            command = dependency.command
+        restart: _Restart | _NamedRestart
+        if (parameters.dependency or parameters.service) is not None:
+            plan = self._plans[_plan_key(parameters)]
+            watch = await asyncio.to_thread(plan.start_watch)
+            restart = _NamedRestart(watch, command_seen_at=time.monotonic())
+            command = plan.command
         else:
             select = partial(self._select, parameters)
             restart = _Restart(await asyncio.to_thread(lambda: ProcessSnapshot.capture(select())), select)
@@ -208,7 +229,7 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
         # Only the program that restarts containers needs the variables of Python.
         environment = spawn.minimal_environment() if parameters.command else spawn.sandbox_environment()
         restart.command = self._start_command(command, environment)
-        if isinstance(restart, _DependencyRestart):
+        if isinstance(restart, _NamedRestart):
             return  # Even a command that fails may have stopped it, so the run has to watch it.
         exit_code = await self._wait_until(restart, lambda exit_code: exit_code == 0 or restart.count_exited() > 0)
         if exit_code:
@@ -227,9 +248,7 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
         except OSError as error:
             raise InjectionFailed(f"cannot run {command[0]}: {error}") from None
 
-    async def _wait_until(
-        self, restart: _Restart | _DependencyRestart, is_done: Callable[[int | None], bool]
-    ) -> int | None:
+    async def _wait_until(self, restart: _Restart | _NamedRestart, is_done: Callable[[int | None], bool]) -> int | None:
         """Wait until `is_done` returns true or the command fails, for at most `_RESTART_WAIT_SECONDS`.
 
         `is_done` receives the command's exit code, or None while the command is running. This method returns the latest
@@ -266,24 +285,24 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
     async def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection. A running command continues until it finishes or times out."""
         restart = self._restarts.pop((key, target), None)
-        if isinstance(restart, _DependencyRestart):
+        if isinstance(restart, _NamedRestart):
             restart.watch.close()
         if restart is not None and restart.command is not None and restart.command.poll() is None:
             _reap_on_exit(restart.command)
 
 
-def _effect_of(restart: _Restart | _DependencyRestart) -> dict[str, int]:
-    """Return how many processes have exited, and how a command that was to restart a dependency has failed."""
+def _effect_of(restart: _Restart | _NamedRestart) -> dict[str, int]:
+    """Return how many processes have exited, and how the command for a service or a dependency has failed."""
     count = restart.count_exited()
     effect = {"restarted": count, "affected": count}
-    if isinstance(restart, _DependencyRestart) and restart.command is not None and (status := restart.command.poll()):
+    if isinstance(restart, _NamedRestart) and restart.command is not None and (status := restart.command.poll()):
         effect[EXIT_CODE_COUNTER] = status if status > 0 else _SIGNAL_EXIT_CODE_BASE - status
     return effect
 
 
-def _dependency_key(parameters: ProcessRestartParameters) -> str:
-    """Return the key of a resolved dependency. The target does not suffice, since tasks may differ in the command."""
-    return repr((parameters.dependency, parameters.command))
+def _plan_key(parameters: ProcessRestartParameters) -> str:
+    """Return the key of a restart's plan. The target does not suffice, since tasks may differ in the command."""
+    return repr((parameters.service, parameters.dependency, parameters.command))
 
 
 def _reap_on_exit(process: spawn.Process) -> None:

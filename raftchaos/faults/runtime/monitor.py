@@ -33,6 +33,7 @@ from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import Injection
 from raftchaos.faults.spec.resolved import Pod, ResolvedStep
+from raftchaos.faults.traffic import Selection
 from raftchaos.proxy.results.effects import AWAY_MS_COUNTER, STILL_DOWN_COUNTER
 
 log = logging.getLogger(__name__)
@@ -237,7 +238,7 @@ async def wait_for_recovery(injections: Sequence[Injection], clock: Clock) -> No
     """Wait until all targets of the injections, or their replacements, are serving as before.
 
     For each fault, the counter `away_ms` in `Injection.past_effect` is set to the longest downtime among its targets,
-    in milliseconds. The restart of a dependency also has the counter `still_down` for as long as it is down.
+    in milliseconds. The restart of a named service or dependency also has the counter `still_down` while it is down.
     """
     started_at = clock.boot()
     # One injection per fault is enough, because `_has_targets_down` checks all targets of that fault.
@@ -248,12 +249,12 @@ async def wait_for_recovery(injections: Sequence[Injection], clock: Clock) -> No
 
 
 async def _wait_for_fault_recovery(injection: Injection, clock: Clock, started_at: float) -> None:
-    restarts_dependency = getattr(injection.parameters, "dependency", None) is not None
-    if restarts_dependency:  # The run may end before the first answer.
+    restarts_by_name = Selection.of(injection.parameters) is not None
+    if restarts_by_name:  # The run may end before the first answer.
         injection.past_effect[STILL_DOWN_COUNTER] = 1
     while True:
         is_down = await _has_targets_down(injection)
-        if is_down and restarts_dependency:
+        if is_down and restarts_by_name:
             injection.past_effect[STILL_DOWN_COUNTER] = 1
         else:
             injection.past_effect.pop(STILL_DOWN_COUNTER, None)

@@ -91,6 +91,10 @@ class ServiceResolver:
             raise unknown_name(f"the dependency {name} does not listen on this node", name, inventory.services)
         return instances
 
+    def find_local_instances(self, name: str) -> list[LocalService]:
+        """Return the instances of a service on this node, if any. The call blocks, and raises as `find_instances`."""
+        return find_instances(name, [self.read_local()])
+
     def follow(self, selection: Selection, traffic: Traffic, on_change: ChangeHandler) -> Follower:
         """Start to follow one result of `resolve`, and call `on_change` whenever its rules need other elements."""
         namespace = traffic.client.namespace

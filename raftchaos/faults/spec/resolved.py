@@ -113,10 +113,22 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     @property
     def restarted_dependency(self) -> str | None:
         """The name or address of the dependency that the fault restarts, if it does."""
-        if self.common.dependency is None:
-            return None
+        return self.common.dependency if self.common.dependency and self._restarts_by_name else None
+
+    @property
+    def restarted_service(self) -> str | None:
+        """The name of the service under test that the fault restarts, if it does."""
+        return self.common.service if self.common.service and self._restarts_by_name else None
+
+    @property
+    def restarted_name(self) -> str | None:
+        """The service or the dependency that the fault restarts, if it restarts either."""
+        return self.restarted_dependency or self.restarted_service
+
+    @property
+    def _restarts_by_name(self) -> bool:
         traits = traits_of(self.type)
-        return self.common.dependency if isinstance(traits, HostFaultType) and traits.restarts_dependency else None
+        return isinstance(traits, HostFaultType) and traits.restarts_by_name
 
     @property
     def target_service(self) -> str | None:
@@ -237,6 +249,11 @@ class ResolvedStep(Record, frozen=True):
     def services(self) -> list[str]:
         """The sorted names of the targeted services. Of the pods that a rule selects, only theirs count."""
         return sorted({fault.target_service for fault in self.faults if fault.target_service})
+
+    @property
+    def restarted_services(self) -> frozenset[str]:
+        """The services under test that the step restarts."""
+        return frozenset(fault.restarted_service for fault in self.faults if fault.restarted_service)
 
     def as_written(self) -> ResolvedStep:
         """Return the step without its pods, and without the rule that follows from its `service`."""

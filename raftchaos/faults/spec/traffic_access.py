@@ -23,12 +23,14 @@ class Consent(StrEnum):
     CLOSE_DATABASE_CONNECTIONS = "closeDatabaseConnections"
     DISABLE_TLS = "disableTls"
     RESTART_DEPENDENCY = "restartDependency"
+    RESTART_SERVICE = "restartService"
 
 
 _RISKS: Final = {
     Consent.CLOSE_DATABASE_CONNECTIONS: "losing an open transaction is acceptable",
     Consent.DISABLE_TLS: "unencrypted connections are acceptable during the task",
     Consent.RESTART_DEPENDENCY: "an outage for all of its clients, and the loss of unsaved data, are acceptable",
+    Consent.RESTART_SERVICE: "an outage of the service, and the loss of its work in progress, are acceptable",
 }
 NOT_HTTP_HINT: Final = (
     f"remove `{SPEAKS_HTTP_PARAMETER}` (`--http`), allow {Consent.CLOSE_DATABASE_CONNECTIONS}, "
@@ -58,6 +60,8 @@ class TrafficAccess:
     """Whether the fault works only if clients are kept from using TLS, which their server offers."""
     restarted_dependency: str | None = None
     """The server that is restarted, which ends the connections of all its clients and may lose data."""
+    restarted_service: str | None = None
+    """The service under test that is restarted."""
 
 
 def check_access(access: TrafficAccess, consents: Collection[str], *, allows_link_local: bool) -> None:
@@ -74,11 +78,13 @@ def check_access(access: TrafficAccess, consents: Collection[str], *, allows_lin
             f"the server offers TLS for {access.connections}, which hides statements from the proxy",
             hint=_consent_hint(Consent.DISABLE_TLS),
         )
-    if access.restarted_dependency is not None and Consent.RESTART_DEPENDENCY not in consents:
-        raise Refused(
-            f"the experiment does not allow a restart of {access.restarted_dependency}",
-            hint=_consent_hint(Consent.RESTART_DEPENDENCY),
-        )
+    restarts = {
+        Consent.RESTART_DEPENDENCY: access.restarted_dependency,
+        Consent.RESTART_SERVICE: access.restarted_service,
+    }
+    for consent, name in restarts.items():
+        if name is not None and consent not in consents:
+            raise Refused(f"the experiment does not allow a restart of {name}", hint=_consent_hint(consent))
 
 
 def check_addresses(access: TrafficAccess, *, allows_link_local: bool) -> None:

@@ -91,6 +91,12 @@ def with_service_nodes(
     return replace(orchestration, service_nodes=tuple(sorted(candidates)))
 
 
+def _only_restarts_on_named_nodes(orchestration: ResolvedOrchestration) -> bool:
+    """Return whether the experiment does not need its services to be running. A dead one is in no inventory."""
+    faults = (fault for step in orchestration.steps for fault in step.faults)
+    return bool(orchestration.targets.names) and all(fault.restarted_service for fault in faults)
+
+
 def _is_degraded_host(
     node: Node, inventories: Mapping[str, NodeInventory], orchestration: ResolvedOrchestration
 ) -> bool:
@@ -242,7 +248,7 @@ class ServiceLookup:
         asked = live_nodes(nodes, orchestration.environment)
         if any(map(_watches_any_instance, orchestration.steady_state)):
             orchestration = with_probe_nodes(orchestration, await self._collect(asked, awaited=asked), asked)
-        if not orchestration.services or orchestration.targets_pods:
+        if not orchestration.services or orchestration.targets_pods or _only_restarts_on_named_nodes(orchestration):
             return orchestration
         inventories = await self._collect(asked, awaited=_eligible_nodes(orchestration, nodes))
         try:

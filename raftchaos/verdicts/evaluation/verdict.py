@@ -156,8 +156,8 @@ def _first_dependency_still_down(progress: Progress) -> DependencyStayedDown | N
     for run in progress.runs:
         step = progress.task.orchestration.steps[run.id.step]
         for fault, effect in zip(step.faults, run.effects, strict=False):
-            if fault.restarted_dependency is not None and effect.get(STILL_DOWN_COUNTER):
-                return DependencyStayedDown(fault.restarted_dependency, step.name)
+            if fault.restarted_name is not None and effect.get(STILL_DOWN_COUNTER):
+                return DependencyStayedDown(fault.restarted_name, step.name)
     return None
 
 
@@ -165,8 +165,10 @@ def _first_failed_restart(progress: Progress) -> RestartFailed | None:
     for run in progress.runs:
         step = progress.task.orchestration.steps[run.id.step]
         for fault, effect in zip(step.faults, run.effects, strict=False):
-            if fault.restarted_dependency is not None and effect.get(EXIT_CODE_COUNTER):
-                return RestartFailed(fault.restarted_dependency, step.name, effect[EXIT_CODE_COUNTER])
+            # The command may only report that the service's first start has failed, which is the service's own result.
+            has_restarted_service = fault.restarted_service is not None and effect.get(AFFECTED_COUNTER)
+            if fault.restarted_name is not None and effect.get(EXIT_CODE_COUNTER) and not has_restarted_service:
+                return RestartFailed(fault.restarted_name, step.name, effect[EXIT_CODE_COUNTER])
     return None
 
 

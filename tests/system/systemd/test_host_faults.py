@@ -31,7 +31,7 @@ CURL: Final = "curl --silent --fail --output /dev/null --max-time 2"
 SHOP_IS_DOWN: Final = f"! {CURL} 127.0.0.1:8000"
 SHOP_WAS_RESTARTED: Final = '[ "$(systemctl show -P MainPID shop)" != "$shop_pid" ]'
 REMOTE_IS_UNREACHABLE: Final = f"! {CURL} {REMOTE_ADDRESS}:8000"
-CONSENT: Final = "--allow restartDependency"
+CONSENT: Final = "--allow restartDependency --allow restartService"
 SECTORS_WRITTEN: Final = "awk '{print $7}' /sys/dev/block/$(mountpoint --fs-devno /srv)/stat"
 
 
@@ -99,6 +99,7 @@ CASES: Final = {
     "process_pause": Case("process_pause", SHOP, SHOP_IS_DOWN),
     "process_restart": Case("process_restart", {"unit": "shop.service"}, SHOP_WAS_RESTARTED),
     "process_restart-of-a-dependency": Case("process_restart", {"dependency": "shop"}, SHOP_WAS_RESTARTED),
+    "process_restart-of-a-service": Case("process_restart", {"service": "shop"}, SHOP_WAS_RESTARTED),
 }
 """The cases by name. All proxy faults act inside the same process, so `latency` stands for them."""
 
