@@ -177,6 +177,12 @@ def discovery_notes(service_map: ServiceMap, service: MappedService) -> list[str
         for link in service_map.links_from(service.name)
         if link.dependency_kind is DependencyKind.NOT_LISTENING
     ]
+    notes += [
+        f"{service.name} calls {link.dependency} through the proxy {link.proxy}, so that gets no experiment. Write one "
+        f"with `proxy: {link.proxy}`, or point the service at {link.dependency} itself"
+        for link in service_map.links_from(service.name)
+        if link.proxy is not None
+    ]
     if paths := sorted({path for instance in service.instances for path in instance.unix_sockets}):
         notes.append(
             f"raftchaos cannot see Unix sockets, and {service.name} has some open: {format_names(paths)}. "
@@ -195,13 +201,18 @@ def plan_notes(plan: ServicePlan) -> list[str]:
     notes = []
     for dependency in plan.dependencies:
         subject = f"{dependency.name} gets no errors"
-        if dependency.has_open_connections and dependency.protocol in READ_ONLY_FAULTS:
+        if dependency.has_lasting_connections and dependency.protocol in READ_ONLY_FAULTS:
             subject += " and no read-only step in its failover"
         http_advice = f"add --force --http {dependency.name}"
         consent_advice = f"To accept this, add --force --allow {Consent.CLOSE_DATABASE_CONNECTIONS}"
         left_out = left_out_events(plan, dependency)
         lacks_consent = LeftOut.ERRORS_WITHOUT_CONSENT in left_out
-        if LeftOut.ERRORS_OF_UNKNOWN_PROTOCOL in left_out:
+        if LeftOut.EVENTS_WITHOUT_TRAFFIC in left_out:
+            notes.append(
+                f"{dependency.name} gets only the short outage, because the connections to it carried no traffic. "
+                f"If they do at times, add --force, and {WATCH_HINT}"
+            )
+        elif LeftOut.ERRORS_OF_UNKNOWN_PROTOCOL in left_out:
             notes.append(
                 f"{subject}, because its protocol is unknown: no HTTP response was seen. "
                 f"If it is plain HTTP, {http_advice}. For a database behind a load balancer, write an experiment with "
@@ -219,7 +230,7 @@ def plan_notes(plan: ServicePlan) -> list[str]:
                 f"{subject}, because that closes its open connections, which can lose a transaction. {consent_advice}"
             )
         if LeftOut.FAILOVER_WITHOUT_CONNECTIONS in left_out:
-            notes.append(f"{dependency.name} gets no failover, because no connection to it was open")
+            notes.append(f"{dependency.name} gets no failover, because no connection to it stayed open")
     return notes
 
 

@@ -45,6 +45,8 @@ def links_table(links: Iterable[ServiceLink]) -> TableContent:
     rows = table("service", "on", "calls", "at", "port", "protocol", "open", "new", right=["port", "open", "new"])
     for link in links:
         location = f"{format_names(link.dependency_nodes)} {_REMARKS.get(link.dependency_kind, '')}".strip()
+        if link.proxy is not None:
+            location += f" (through the proxy {link.proxy})"
         rows.add_row(
             escape(link.service or "(unknown)"),
             escape(format_names(link.nodes)),

@@ -38,10 +38,10 @@ from raftchaos.common.identity.callers import Caller
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.results.inventory import NodeInventory
 from raftchaos.faults.results.observed_faults import ObservedFault
+from raftchaos.faults.results.service_map import ServiceMap
 from raftchaos.faults.runtime.interface import DryRunDetails
 from raftchaos.measurements.traffic_totals import TrafficTotals
 from raftchaos.monitoring.peer_health import PeerHealth
-from raftchaos.node.fanout import FanoutResult
 from raftchaos.node.health.own_warnings import AnalystResults
 from raftchaos.node.health.reports import ReportedWarnings
 from raftchaos.node.observation.report_collector import PeerQueries, ReportCollector, TaskRecords
@@ -229,6 +229,14 @@ class DiscoveryServices(Protocol):
         ...
 
 
+class ServiceMapping(Protocol):
+    """The discovery of all nodes' services."""
+
+    async def service_map(self, seconds: int) -> ServiceMap:
+        """Return which service calls which during the next seconds. Raises Busy."""
+        ...
+
+
 class CollectorServices(Protocol):
     """The peer's collector, which fetches the readings of objectives."""
 
@@ -274,10 +282,6 @@ class MetricsServices(Protocol):
 
 class OtherPeers(PeerQueries, Protocol):
     """A client for the APIs of the cluster's other peers."""
-
-    async def inventories(self, seconds: int) -> FanoutResult:
-        """Let all other peers watch their connections for some seconds, and return their inventories."""
-        ...
 
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
         """Forward a request to the peer named `node`, and return the JSON response.
@@ -345,6 +349,11 @@ class PeerServices(Protocol):
     @property
     def temporary_proxies(self) -> TemporaryProxyServices:
         """The proxies of programs whose connections are captured."""
+        ...
+
+    @property
+    def service_mapper(self) -> ServiceMapping:
+        """The maker of the cluster's service map."""
         ...
 
     @property

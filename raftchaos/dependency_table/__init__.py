@@ -1,6 +1,7 @@
 """The table of dependencies: how each service fares under each event at each of its dependencies.
 
 - `cells` judges a cell from the evidence in the report of its task, and the report then carries it.
+- `estimate` says how long a cell will probably take.
 - `run` decides in which order the cells run, and which are skipped.
 - `suite_rules` decides what a suite run does next, and `suite_start` what it takes from earlier runs.
 - `suite_results` judges its tasks, `suite_outcome` counts its cells, and `suite_view` is what its reports show.

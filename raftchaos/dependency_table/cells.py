@@ -140,8 +140,11 @@ def _nodes_of_service(report: TaskReport) -> tuple[str, ...]:
     """Return where the service was observed. That is not where the fault was, if its dependency was restarted."""
     definitions = report.experiment.steady_state if report.experiment else ()
     sources = next((probe.source_nodes for probe in definitions if probe.watches_service), SourcePolicy.TARGETS)
+    if sources is SourcePolicy.ONE:
+        candidates = next(probe.preferred_nodes for probe in definitions if probe.watches_service)
+        return candidates if len(candidates) == 1 else ()
     if isinstance(sources, SourcePolicy):
-        return report.task.targets if sources is SourcePolicy.TARGETS else ()
+        return report.task.targets
     return sources.names
 
 

@@ -65,14 +65,15 @@ class PeerFanout:
         """
         return await self._query_slots.run(MAX_FANOUT_QUERIES, caller_queue_class(), self._query(path, query, nodes))
 
-    async def inventories(self, seconds: int) -> FanoutResult:
-        """Let all other nodes watch their connections during the same seconds, and return their inventories."""
+    async def inventories(self, seconds: int, nodes: Collection[str] | None = None) -> FanoutResult:
+        """Let the other nodes, or those of `nodes`, watch their connections at once, and return their inventories."""
         timeout = seconds + _INVENTORY_TIMEOUT_SECONDS
 
         async def fetch(client: Client, address: str) -> bytes:
             return await client.raw_inventory(seconds, peer=address, max_bytes=MAX_PEER_RESPONSE_BYTES, timeout=timeout)
 
-        recipients = self._other_addresses()
+        addresses = self._other_addresses()
+        recipients = {name: address for name, address in addresses.items() if nodes is None or name in nodes}
         return await self._gather(fetch, recipients, timeout, concurrency=len(recipients))
 
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:

@@ -5,6 +5,7 @@ Prompts and terminal output belong to `raftchaos.cli.init`.
 For services that are running, these modules lead from a service map to documents, without any I/O:
 
 - `planning` makes the `service_plan` of one service, and `all_services` those of a whole system. Start reading here.
+- `comparison` finds what a suite does not test yet, and what no longer runs.
 - `system_programs` tells the platform's own programs from the services to test.
 - `service_experiments` turns a plan into documents, with the faults of each event from `dependency_events`.
 - `service_restart` makes the experiment that restarts a service which another has left broken.

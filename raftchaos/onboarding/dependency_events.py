@@ -98,7 +98,7 @@ def _restart(plan: ServicePlan, dependency: Dependency) -> Event | None:
         return None
     fault_type = "process_restart"
     parameters: Json = {"dependency": dependency.name}
-    targets: Json = {"targetNodes": {"names": [min(dependency.server_nodes, default=dependency.node)]}}
+    targets: Json = {"targetNodes": {"count": 1}}
     if dependency.restart_command:
         parameters["command"] = list(dependency.restart_command)
     elif dependency.kind is ServiceKind.WORKLOAD:
@@ -111,7 +111,7 @@ def _restart(plan: ServicePlan, dependency: Dependency) -> Event | None:
 
 def _failover(plan: ServicePlan, dependency: Dependency) -> Event | None:
     """Return a failover that leaves the open connections silent, and with a consent one that leaves them read-only."""
-    if not dependency.has_open_connections:
+    if not dependency.has_lasting_connections:
         return None
     calls = _calls(plan, dependency)
     steps = [fault_step("old connections are silent", "dead_connections", _FAILOVER_SECONDS, calls)]
@@ -133,6 +133,8 @@ def _new_address(plan: ServicePlan, dependency: Dependency) -> Event | None:
     return Event("moves to a new address", [{**step, "until": "recovered"}])
 
 
+IDLE_LINK_EVENTS: Final = frozenset({FaultKind.SHORT_OUTAGE})
+"""The events that show something without traffic. Some services exit when an idle connection is closed."""
 EVENT_BUILDERS: Final[Mapping[FaultKind, Callable[[ServicePlan, Dependency], Event | None]]] = {
     FaultKind.SLOW: _slow,
     FaultKind.ERRORS: _errors,

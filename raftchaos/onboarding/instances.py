@@ -4,56 +4,58 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
 from typing import Final
 from urllib.parse import urlsplit
 
 from raftchaos.common.errors import Unreachable
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.results.inventory import ServiceKind
-from raftchaos.faults.results.service_map import MappedService
+from raftchaos.faults.results.service_map import MappedService, ServiceInstance
 from raftchaos.onboarding.application import ApplicationDraft
 from raftchaos.onboarding.browser import Browser
-from raftchaos.onboarding.http_request import HttpRequest, Json
+from raftchaos.onboarding.http_request import HttpRequest
 from raftchaos.onboarding.service_plan import ServicePlan
 
 _TIMEOUT_SECONDS: Final = 5.0
 _MAX_TRIED_ADDRESSES: Final = 8
-_KINDS_WITH_STABLE_ADDRESSES: Final = (ServiceKind.UNIT, ServiceKind.PROGRAM)
+_KINDS_ON_THE_HOST: Final = (ServiceKind.UNIT, ServiceKind.PROGRAM)
 
 
 async def with_instance_parameters(plan: ServicePlan, draft: ApplicationDraft) -> ServicePlan:
-    """Return a plan that knows how to reach each instance that gets faults, if the service has several."""
-    if len(plan.service.instances) <= 1:
-        return plan
-    parameters_by_node = {}
-    for node in {plan.service.nodes[0], *(dependency.node for dependency in plan.dependencies)}:
-        if parameters := await _find_instance_parameters(plan.service, node, draft):
-            parameters_by_node[node] = parameters
-    return plan._replace(instance_parameters=parameters_by_node)
+    """Return a plan that knows how a probe reaches the instance on its own node, if the service has several.
 
-
-async def _find_instance_parameters(service: MappedService, node: str, draft: ApplicationDraft) -> Json | None:
-    """Return the parameters with which an `http` probe reaches the instance on a node, or None if none work from here.
-
-    The application's reads must get the same status and media type as at its usual address. Credentials are never sent
-    to another address, and that of a container would not outlast its restart.
+    The application's reads must get the same status and media type from an instance as at its usual address.
+    Credentials are never sent to another address, and a container has a loopback of its own.
     """
-    if draft.secrets or service.kind not in _KINDS_WITH_STABLE_ADDRESSES:
-        return None
+    service = plan.service
+    if len(service.instances) <= 1 or draft.secrets or service.kind not in _KINDS_ON_THE_HOST:
+        return plan
     base_url = urlsplit(draft.document["spec"]["baseUrl"])
     headers = {"Host": base_url.netloc}
     if base_url.scheme == "https":
         headers["X-Forwarded-Proto"] = "https"  # Many applications would otherwise redirect to HTTPS.
-    addresses = {address for instance in service.instances if instance.node == node for address in instance.addresses}
-    origins = _candidate_origins(list(addresses))
-    matches = await asyncio.gather(*(_answers_alike(origin, headers, draft) for origin in origins))
-    return {"url": origins[matches.index(True)], "headers": headers} if any(matches) else None
+    candidates = _candidate_addresses(service)
+    matches = await asyncio.gather(*(_answers_alike(f"http://{tried}", headers, draft) for tried, _ in candidates))
+    if not any(matches):
+        return plan
+    _, loopback = candidates[matches.index(True)]
+    return plan._replace(instance_parameters={"url": f"http://{loopback}", "headers": headers})
 
 
-def _candidate_origins(addresses: Sequence[TcpAddress]) -> list[str]:
-    ordered = sorted(addresses, key=lambda address: (address.is_loopback, address))
-    return [f"http://{address}" for address in ordered[:_MAX_TRIED_ADDRESSES]]
+def _candidate_addresses(service: MappedService) -> list[tuple[TcpAddress, TcpAddress]]:
+    """Return the addresses to try from here, each with the loopback address at which every instance has that port."""
+    loopbacks = [_loopback_addresses(instance) for instance in service.instances]
+    common = set.intersection(*(set(by_address.values()) for by_address in loopbacks))
+    candidates = {pair for by_address in loopbacks for pair in by_address.items() if pair[1] in common}
+    return sorted(candidates, key=lambda pair: (pair[0].is_loopback, pair))[:_MAX_TRIED_ADDRESSES]
+
+
+def _loopback_addresses(instance: ServiceInstance) -> dict[TcpAddress, TcpAddress]:
+    return {
+        address: address if address.is_loopback else TcpAddress("127.0.0.1", address.port)
+        for address in instance.addresses
+        if address.is_loopback or address.port in instance.wildcard_ports
+    }
 
 
 async def _answers_alike(origin: str, headers: dict[str, str], draft: ApplicationDraft) -> bool:

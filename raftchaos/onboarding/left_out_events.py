@@ -2,27 +2,31 @@
 
 from __future__ import annotations
 
-from enum import Enum, auto
+from enum import StrEnum
 
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.service_plan import Dependency, ServicePlan
 
 
-class LeftOut(Enum):
+class LeftOut(StrEnum):
     """An event that a dependency does not get, with the reason."""
 
-    ERRORS_OF_UNKNOWN_PROTOCOL = auto()
-    ERRORS_OF_UNSUPPORTED_PROTOCOL = auto()
-    ERRORS_WITHOUT_CONSENT = auto()
-    FAILOVER_WITHOUT_CONNECTIONS = auto()
-    RESTART_WITHOUT_CONSENT = auto()
-    RESTART_OF_SYSTEM_PROGRAM = auto()
-    RESTART_WITHOUT_SUPERVISOR = auto()
-    NEW_ADDRESS_WITHOUT_NAME = auto()
+    EVENTS_WITHOUT_TRAFFIC = "eventsWithoutTraffic"
+    """All but those of `IDLE_LINK_EVENTS`."""
+    ERRORS_OF_UNKNOWN_PROTOCOL = "errorsOfUnknownProtocol"
+    ERRORS_OF_UNSUPPORTED_PROTOCOL = "errorsOfUnsupportedProtocol"
+    ERRORS_WITHOUT_CONSENT = "errorsWithoutConsent"
+    FAILOVER_WITHOUT_CONNECTIONS = "failoverWithoutConnections"
+    RESTART_WITHOUT_CONSENT = "restartWithoutConsent"
+    RESTART_OF_SYSTEM_PROGRAM = "restartOfSystemProgram"
+    RESTART_WITHOUT_SUPERVISOR = "restartWithoutSupervisor"
+    NEW_ADDRESS_WITHOUT_NAME = "newAddressWithoutName"
 
 
 def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:
     """Return one reason for each event that a dependency does not get."""
+    if plan.lacks_traffic(dependency):
+        return {LeftOut.EVENTS_WITHOUT_TRAFFIC}
     reasons = set()
     if dependency.protocol is None:
         reasons.add(LeftOut.ERRORS_OF_UNKNOWN_PROTOCOL)
@@ -30,7 +34,7 @@ def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:
         reasons.add(LeftOut.ERRORS_OF_UNSUPPORTED_PROTOCOL)
     elif Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency):
         reasons.add(LeftOut.ERRORS_WITHOUT_CONSENT)
-    if not dependency.has_open_connections:
+    if not dependency.has_lasting_connections:
         reasons.add(LeftOut.FAILOVER_WITHOUT_CONNECTIONS)
     if not dependency.can_be_restarted:
         is_system_program = dependency.is_system_program

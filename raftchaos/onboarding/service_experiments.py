@@ -4,9 +4,10 @@ Each dependency gets the events of `dependency_events`. While a *required* depen
 but the service must recover, and must not hang while it is down. While an *optional* one has, the service must keep
 working.
 
-An experiment affects one instance, which a `service` probe observes. That probe sends nothing, so the user's pages add
-what it cannot see: answers under TLS, hangs whose clients leave early, and an instance to which a load balancer no
-longer sends requests. For the last, the pages are also requested from the instance itself if its address is known.
+An experiment names no host. It affects one instance, which the cluster looks up at its start, and which a `service`
+probe observes. That probe sends nothing, so the user's pages add what it cannot see: answers under TLS, hangs whose
+clients leave early, and an instance to which a load balancer no longer sends requests. For the last, the pages are also
+requested from the instance itself if it answers on loopback.
 """
 
 from __future__ import annotations
@@ -14,15 +15,17 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
+from urllib.parse import urlsplit
 
 from raftchaos.common import limits
+from raftchaos.common.network.address import is_loopback
 from raftchaos.common.schema.names import sanitize_name
-from raftchaos.experiments.resolved import SERVICE_RECOVERY_TIMEOUT_SECONDS
+from raftchaos.experiments.resolved import SERVICE_RECOVERY_TIMEOUT_SECONDS, seed_of_name
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceLink, ServiceMap
-from raftchaos.onboarding.dependency_events import EVENT_BUILDERS, Event, fault_step
+from raftchaos.onboarding.dependency_events import EVENT_BUILDERS, IDLE_LINK_EVENTS, Event, fault_step
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.onboarding.http_request import Json
 from raftchaos.onboarding.service_plan import ERROR_FAULTS, Dependency, ServicePlan
@@ -61,10 +64,13 @@ class PlannedExperiment(NamedTuple):
 
 
 def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[Dependency]:
-    """Return the servers that a service calls, sorted by name, without itself and those that are down already."""
+    """Return the servers that a service calls, sorted by name, without itself and those that are down already.
+
+    A server behind a proxy of raftchaos is left out too, because the service's packets go to the proxy.
+    """
     links_by_name: dict[str, list[ServiceLink]] = {}
     for link in service_map.links_from(service.name):
-        is_other_server = link.dependency not in (service.name, OWN_SERVICE)
+        is_other_server = link.dependency not in (service.name, OWN_SERVICE) and link.proxy is None
         if is_other_server and link.dependency_kind is not DependencyKind.NOT_LISTENING:
             links_by_name.setdefault(link.dependency, []).append(link)
     dependencies = []
@@ -80,7 +86,8 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
                 node=min(main_link.nodes),
                 speaks_http=speaks_http,
                 server_nodes=main_link.dependency_nodes,
-                has_open_connections=any(link.open_connections for link in links),
+                has_lasting_connections=any(link.has_lasting_connections for link in links),
+                is_idle=all(link.is_idle for link in links),
                 kind=servers[0].kind if servers else None,
                 is_system_program=any(map(is_system_program, servers)),
                 host_name=min((host_name for link in links for host_name in link.host_names), default=None),
@@ -93,6 +100,8 @@ def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
     """Yield an experiment for each event that applies to a dependency, and one that cuts off an instance."""
     for dependency in plan.dependencies:
         for fault, build_event in EVENT_BUILDERS.items():
+            if plan.lacks_traffic(dependency) and fault not in IDLE_LINK_EVENTS:
+                continue
             if event := build_event(plan, dependency):
                 yield _dependency_experiment(plan, dependency, fault, event)
     if can_cut_off_instance(plan.service):
@@ -109,10 +118,10 @@ def _dependency_experiment(
     plan: ServicePlan, dependency: Dependency, fault: FaultKind, event: Event
 ) -> PlannedExperiment:
     observed = {"service": plan.service.name, "dependency": dependency.name}
-    probes = _probes(plan, dependency.node, observed, must_keep_working=dependency.is_optional)
+    probes = _probes(plan, observed, must_keep_working=dependency.is_optional)
     extra_fields: Json = {}
     if fault is FaultKind.DOWN and plan.has_application and not dependency.is_optional:
-        probes.append(_hang_probe(plan, dependency.node))
+        probes.append(_hang_probe(plan))
         # A check that hangs delays the next, so there are too few of them for the probe's own statistics.
         extra_fields["assertions"] = [{"probe": _HANG_PROBE, "minSuccessRate": 1}]
     if event.consents:
@@ -126,22 +135,27 @@ def _dependency_experiment(
         **extra_fields,
     }
     if event.targets is not None:
-        spec = _with_other_targets(spec, event.targets, plan, dependency.node)
+        spec = _with_other_targets(spec, event.targets)
     return _experiment(plan, CellPosition(plan.service.name, dependency.name, fault), spec)
 
 
-def _with_other_targets(spec: Json, targets: Json, plan: ServicePlan, node: str) -> Json:
-    """Return a spec with other targets, whose probes still observe the service's instance on a node."""
-    probes = []
-    for probe in spec["steadyState"]:
-        if probe.get("type") == service.PROBE.type and plan.service.kind is ServiceKind.WORKLOAD:
-            probes.append({**probe, "from": "one"})  # The name of a node would not outlast a rollout.
-        elif probe.get("type") == service.PROBE.type or probe.get("from") == "targets":
-            probes.append({**probe, "from": {"names": [node]}})
-        else:
-            probes.append(probe)
-    other_fields = {key: value for key, value in spec.items() if key not in ("targetNodes", "targetPods")}
+def _with_other_targets(spec: Json, targets: Json) -> Json:
+    """Return a spec with other targets, whose probes still observe an instance of the service.
+
+    Without `from`, a probe of a loopback address runs beside the `service` probe.
+    """
+    probes = [
+        {**probe, "from": "one"} if probe.get("type") == service.PROBE.type else _without(probe, "from")
+        for probe in spec["steadyState"]
+    ]
+    other_fields = _without(spec, "targetNodes", "targetPods")
+    if "load" in spec:
+        other_fields["load"] = [_without(load, "from") for load in spec["load"]]
     return {"description": spec["description"], **targets, **other_fields, "steadyState": probes}
+
+
+def _without(fields: Json, *keys: str) -> Json:
+    return {key: value for key, value in fields.items() if key not in keys}
 
 
 def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:
@@ -152,30 +166,32 @@ def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:
     spec = {
         "description": f"Does {plan.service.name} recover after one of its instances is cut off?",
         **_common_fields(plan, node),
-        "steadyState": _probes(plan, node, selection, must_keep_working=False),
+        "steadyState": _probes(plan, selection, must_keep_working=False),
         "steps": [fault_step("cut off", "partition", plan.step_seconds, selection)],
     }
     return _experiment(plan, CellPosition(plan.service.name, None, FaultKind.DOWN), spec)
 
 
 def _common_fields(plan: ServicePlan, node: str, server_nodes: Sequence[str] = ()) -> Json:
-    fields: Json = {"targetNodes": {"names": [node]}}
+    fields: Json = {"targetNodes": {"count": 1}}
     if plan.service.kind is ServiceKind.WORKLOAD:
-        # Pods move between nodes, so the name of a node would not outlast a rollout.
         namespace, _, _ = plan.service.name.partition("/")
         fields = {"targetPods": {"namespace": namespace, "count": 1}}
+    elif len(plan.service.nodes) > 1:
+        fields["seed"] = seed_of_name(plan.service.name)  # All of its experiments then choose the same node.
     # A dependency on a reserved node is found only by the experiments of its environment.
     if reserved_node := next((name for name in (node, *server_nodes) if name in plan.environments), None):
         fields["environment"] = plan.environments[reserved_node]
     if plan.has_application:
         fields["application"] = f"../{APPLICATION_FILE_NAME}"
     if plan.audit_load is not None:
-        fields["load"] = [plan.audit_load]
+        calls_loopback = is_loopback(urlsplit(plan.audit_load["url"]).hostname or "")
+        fields["load"] = [{**plan.audit_load, "from": "targets"} if calls_loopback else plan.audit_load]
     fields["recoveryTimeoutSeconds"] = SERVICE_RECOVERY_TIMEOUT_SECONDS
     return fields
 
 
-def _probes(plan: ServicePlan, node: str, observed: Json, *, must_keep_working: bool) -> list[Json]:
+def _probes(plan: ServicePlan, observed: Json, *, must_keep_working: bool) -> list[Json]:
     """Return the steady state, beginning with the `service` probe, whose parameters are `observed`."""
     # The space keeps the name apart from those of the application's requests.
     name = f"service {sanitize_name(plan.service.name)}"[: limits.MAX_NAME_LENGTH].strip()
@@ -183,23 +199,23 @@ def _probes(plan: ServicePlan, node: str, observed: Json, *, must_keep_working: 
     probes += [{"objective": objective} for objective in plan.objectives]
     if plan.has_application:
         probes.append({"request": EVERY_REQUEST})
-    if node in plan.instance_parameters:
-        probes.append({"name": f"instance on {node}"[: limits.MAX_NAME_LENGTH], **_instance_requests(plan, node)})
+    if plan.instance_parameters is not None:
+        probes.append({"name": "instance", **_instance_requests(plan)})
     return probes if must_keep_working else [{**probe, "during": ["before", "after"]} for probe in probes]
 
 
-def _instance_requests(plan: ServicePlan, node: str) -> Json:
-    """Return the fields of a probe that sends every request to the instance on a node, or else to the service."""
-    if node not in plan.instance_parameters:
+def _instance_requests(plan: ServicePlan) -> Json:
+    """Return the fields of a probe that sends every request to the affected instance, or else to the service."""
+    if plan.instance_parameters is None:
         return {"request": EVERY_REQUEST}
-    return {"request": EVERY_REQUEST, "from": "targets", "parameters": plan.instance_parameters[node]}
+    return {"request": EVERY_REQUEST, "from": "targets", "parameters": plan.instance_parameters}
 
 
-def _hang_probe(plan: ServicePlan, node: str) -> Json:
+def _hang_probe(plan: ServicePlan) -> Json:
     """Return a probe that accepts an error, but not a request that hangs."""
     return {
         "name": _HANG_PROBE,
-        **_instance_requests(plan, node),
+        **_instance_requests(plan),
         "expect": {"allowErrors": True, "maxLatencyMs": None},
         "timeoutSeconds": _HANG_SECONDS,
         "during": ["before", "chaos"],

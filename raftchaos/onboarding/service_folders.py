@@ -89,4 +89,9 @@ def _remember_services(folder: Path, services: Sequence[str]) -> None:
 
 
 def _folder_of(service: str, folder: Path) -> Path:
-    return folder / (sanitize_name(service) or "service")
+    return folder / folder_name(service)
+
+
+def folder_name(service: str) -> str:
+    """Return the name of a service's subfolder, by which the list of known services may also name the service."""
+    return sanitize_name(service) or "service"

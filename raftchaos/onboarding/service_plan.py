@@ -43,14 +43,16 @@ class Dependency(NamedTuple):
     protocol: str | None
     """The protocol whose errors it gets. Its other ports may have other protocols."""
     node: str
-    """The node on which the service gets the faults."""
+    """A node on which the service was seen to call it. The experiments get its environment, but do not name it."""
     is_optional: bool = False
     speaks_http: bool = False
     """Whether all calls to it were observed to be HTTP, or the user has said so."""
     server_nodes: tuple[str, ...] = ()
     """The nodes on which the dependency itself runs."""
-    has_open_connections: bool = True
-    """Whether the service had a connection to it open when the discovery ended."""
+    has_lasting_connections: bool = True
+    """Whether the service keeps a connection to it open between requests."""
+    is_idle: bool = False
+    """Whether the service has connections to it, but was not seen to use them."""
     kind: ServiceKind | None = None
     """What runs the dependency, or None if no node does."""
     restart_command: tuple[str, ...] = ()
@@ -88,8 +90,8 @@ class ServicePlan(NamedTuple):
     """Whether there is an Application document with requests to probe."""
     objectives: Sequence[str] = ()
     consents: frozenset[Consent] = frozenset()
-    instance_parameters: Mapping[str, Json] = {}
-    """For a node, the parameters with which an `http` probe reaches the instance there."""
+    instance_parameters: Json | None = None
+    """The parameters with which an `http` probe reaches the instance on its own node, whichever that is."""
     environments: Mapping[str, str] = {}
     """The environment of each node that is restricted to one."""
     step_seconds: int = STEP_SECONDS
@@ -104,6 +106,11 @@ class ServicePlan(NamedTuple):
     def can_restart_service(self) -> bool:
         """Whether something is known to start the service again."""
         return bool(self.restart_command) or self.service.kind is not ServiceKind.PROGRAM
+
+    def lacks_traffic(self, dependency: Dependency) -> bool:
+        """Return whether a link will be idle during the experiments. An audit gives work to a service without any."""
+        may_wait_for_jobs = not self.service.listens or all(other.is_idle for other in self.dependencies)
+        return dependency.is_idle and not (self.audit_load is not None and may_wait_for_jobs)
 
     def missing_consents(self, dependency: Dependency) -> list[Consent]:
         """Return the consents that a dependency's errors may need, and that the user has not given."""

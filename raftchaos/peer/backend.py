@@ -53,6 +53,7 @@ from raftchaos.node.security.access import AccessManager
 from raftchaos.node.security.identity import PeerIdentity
 from raftchaos.node.services.discovery import Discovery
 from raftchaos.node.services.service_lookup import ServiceLookup
+from raftchaos.node.services.service_mapping import ServiceMapper
 from raftchaos.node.submissions import Submissions
 from raftchaos.peer.lifecycle.reload import Reloader
 from raftchaos.probes.runtime.query_process import QueryProcess
@@ -99,6 +100,7 @@ class PeerBackend:
     queries: QueryProcess
     reloader: Reloader
     discovery: Discovery
+    service_mapper: ServiceMapper
     service_accounts: AccountReviewer | None
 
     def __post_init__(self) -> None:

@@ -73,6 +73,7 @@ from raftchaos.node.services.dependency_lookup import DependencyLookup
 from raftchaos.node.services.discovery import Discovery
 from raftchaos.node.services.service_catalog import InventoryPublisher, ServiceCatalog
 from raftchaos.node.services.service_lookup import ServiceLookup
+from raftchaos.node.services.service_mapping import ServiceMapper
 from raftchaos.peer.backend import PeerBackend
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
 from raftchaos.peer.lifecycle.join_hint import show_join_hint
@@ -126,12 +127,8 @@ class Peer:
         )
         # A toxic can be set at any moment, and must end when this node loses its cluster.
         peer_context.activity.may_rest = settings.toxiproxy_listen is None
-        containers = ContainerReader(settings.label.get(NODE_LABEL))
-        read_own_inventory = partial(_read_inventory, containers)
-        self.service_lookup = ServiceLookup(peer_context, read_own_inventory)
-        self.inventory_publisher = InventoryPublisher(peer_context, read_own_inventory)
-        self.service_catalog = ServiceCatalog(peer_context)
-        services = ServiceResolver(read_own_inventory, DependencyLookup(peer_context).find_blocking)
+        fanout = PeerFanout(peer_context, tls_identity)
+        services = self._wire_service_lookups(peer_context, fanout, settings.label.get(NODE_LABEL))
         self.data_plane = data_plane = DataPlane(
             settings,
             self._identity,
@@ -227,7 +224,6 @@ class Peer:
             wall_clock=clock.wall,
         )
         self.health_reports = HealthReports(peer_context, own_warnings.current)
-        fanout = PeerFanout(peer_context, tls_identity)
         reports = ReportCollector(settings.name, monitoring.report_store, fanout)
         self.cell_recorder = CellRecorder(peer_context, reports, acting=lambda: self.leader.acting)
         self._kubernetes = KubernetesDuties(settings, peer_context)
@@ -248,7 +244,8 @@ class Peer:
             capability_checker=self.capability_checker,
             service_lookup=self.service_lookup,
             report_exchange=self.health_reports,
-            discovery=Discovery(containers),
+            discovery=self.service_mapper.discovery,
+            service_mapper=self.service_mapper,
             executor=self.executor,
             feed=self.feed,
             readiness=self.readiness,
@@ -283,6 +280,25 @@ class Peer:
         )
         self.api = ApiServer(self._api_backend, clock)
         self._connect_callbacks()
+
+    def _wire_service_lookups(
+        self, peer_context: PeerContext, fanout: PeerFanout, kubernetes_node: str | None
+    ) -> ServiceResolver:
+        """Create the components that find running services, and return the one that the faults use."""
+        containers = ContainerReader(kubernetes_node)
+        read_own_inventory = partial(_read_inventory, containers)
+        self.service_mapper: ServiceMapper = ServiceMapper(
+            peer_context.name,
+            Discovery(containers, lambda: self.proxies.records()),
+            nodes=lambda: peer_context.state.nodes,
+            watch_others=fanout.inventories,
+        )
+        self.service_lookup: ServiceLookup = ServiceLookup(
+            peer_context, read_own_inventory, self.service_mapper.map_of_live_nodes
+        )
+        self.inventory_publisher = InventoryPublisher(peer_context, read_own_inventory)
+        self.service_catalog = ServiceCatalog(peer_context)
+        return ServiceResolver(read_own_inventory, DependencyLookup(peer_context).find_blocking)
 
     def _connect_callbacks(self) -> None:
         """Register the callbacks between components."""

@@ -7,6 +7,7 @@ A node's *inventory* lists its services with their processes and addresses. Faul
 - `containers` asks Docker or Kubernetes for names and forwarded addresses. `workloads` interprets the latter's answers.
 - `inventory` reads the processes, with the socket tables and addresses of their network namespaces.
 - `watch` adds the connections of some seconds. It learns of short ones from `tracepoint`.
+- `connection_use` tells `watch` which connections last, and which are idle.
 - `http_observer` tells `watch` on which connections HTTP responses arrive.
 - `unix_sockets` tells `watch` which services have connections that it cannot see.
 - `lookup_observer` tells `watch` which names were looked up. DNS responses are the only payload that is read.

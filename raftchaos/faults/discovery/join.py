@@ -5,6 +5,7 @@ Nothing here performs I/O.
 
 from __future__ import annotations
 
+import contextlib
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -19,6 +20,7 @@ from raftchaos.faults.results.inventory import (
     AddressTranslation,
     DiscoveryGapKind,
     LocalNamespace,
+    LocalProxy,
     LocalService,
     NodeInventory,
     OutboundCall,
@@ -58,6 +60,8 @@ class _Server(NamedTuple):
     port: int
     network: _Network | None = None
     product: str | None = None
+    proxy: str | None = None
+    """The proxy of raftchaos through which the client reaches it."""
 
 
 class _ResolvedCall(NamedTuple):
@@ -86,20 +90,30 @@ def join_inventories(
     for network in networks:
         for call in network.calls:
             client = _client_of(call, network)
-            for server in index.find_servers(call.destination, network):
+            for server in index.find_servers_behind_proxies(call.destination, network):
                 if _is_dependency(client, call, server):
                     visible_server = _seen_from_node(network.node, server, call.destination, environments or {})
-                    link_key = (client, visible_server.name, visible_server.kind, visible_server.port)
+                    link_key = (client, visible_server.name, visible_server.kind, visible_server.port, server.proxy)
                     calls_by_link[link_key].append(_ResolvedCall(network.node, call, visible_server))
     links = [_describe_link(client, calls) for (client, *_), calls in calls_by_link.items()]
     links.sort(key=lambda link: (link.service is None, link.service, link.dependency, link.port))
+    services = _describe_services(networks, {link.service for link in links})
     return ServiceMap(
         watched_seconds=min((inventory.watched_seconds for inventory in inventories.values()), default=0.0),
-        services=_describe_services(networks, {link.service for link in links}),
+        services=services,
         links=tuple(links),
         nodes=tuple(WatchedNode(name=name, gaps=inventories[name].gaps) for name in sorted(inventories)),
         missing_nodes=tuple(sorted(missing_nodes, key=lambda node: node.name)),
+        other_names=_other_names(inventories.values(), services),
     )
+
+
+def _other_names(inventories: Iterable[NodeInventory], services: Iterable[MappedService]) -> tuple[str, ...]:
+    names: set[str] = set()
+    for inventory in inventories:
+        names.update(service.name for service in inventory.services)
+        names.update(translation.name for translation in inventory.translations if translation.name)
+    return tuple(sorted(names - {service.name for service in services}))
 
 
 def listening_addresses(service: LocalService, namespace: LocalNamespace) -> tuple[TcpAddress, ...]:
@@ -140,12 +154,46 @@ class _AddressIndex:
         for node, inventory in sorted(inventories.items()):
             for translation in inventory.translations:
                 self._translations_by_port[translation.address.port].append((node, translation))
+        # The peers of one machine share a network namespace, which is listed under only one of them.
+        self._proxies_by_port: dict[int, list[tuple[str, LocalProxy]]] = defaultdict(list)
+        self._hosts_by_node = {node: _host_namespace(inventory) for node, inventory in inventories.items()}
+        for node, inventory in sorted(inventories.items()):
+            for proxy in inventory.proxies:
+                self._proxies_by_port[proxy.listen.port].append((node, proxy))
         self._container_networks = {
             ip_network(text)
             for inventory in inventories.values()
             if _sees_all_processes(inventory)
             for text in inventory.container_networks
         }
+
+    def find_servers_behind_proxies(self, address: TcpAddress, client: _Network) -> list[_Server]:
+        """Return the servers at an address, with each proxy of raftchaos replaced by its upstream."""
+        servers = []
+        for server in self.find_servers(address, client):
+            proxy = self._find_proxy(server, address)
+            if proxy is None or server.network is None:
+                servers.append(server)
+            else:
+                upstreams = self._find_upstreams(proxy, server.network)
+                servers += [upstream._replace(proxy=proxy.name) for upstream in upstreams]
+        return servers
+
+    def _find_proxy(self, server: _Server, dialed: TcpAddress) -> LocalProxy | None:
+        if server.name != OWN_SERVICE or server.network is None:
+            return None
+        host = self._hosts_by_node[server.network.node]
+        proxies = [proxy for node, proxy in self._proxies_by_port[server.port] if self._hosts_by_node[node] == host]
+        return min(proxies, key=lambda proxy: proxy.listen.host != dialed.host, default=None)
+
+    def _find_upstreams(self, proxy: LocalProxy, network: _Network) -> list[_Server]:
+        """Return the servers behind a proxy. A host name is not looked up, and stands for an external server."""
+        with contextlib.suppress(ValueError):
+            ip_address(proxy.upstream.host)
+            return self.find_servers(proxy.upstream, network)
+        if proxy.upstream.host == "localhost":
+            return self.find_servers(TcpAddress("127.0.0.1", proxy.upstream.port), network)
+        return [_Server(str(proxy.upstream), DependencyKind.EXTERNAL, proxy.upstream.port)]
 
     def find_servers(self, address: TcpAddress, client: _Network) -> list[_Server]:
         """Return the servers at an address. There are several if the address is that of a load balancer."""
@@ -180,6 +228,11 @@ class _AddressIndex:
         # The addresses of bridges and their containers repeat on every node.
         candidates = [network for network in candidates if network.node == client_node] or candidates
         return candidates[0] if len(candidates) == 1 else None
+
+
+def _host_namespace(inventory: NodeInventory) -> tuple[str, int | None]:
+    """Return what identifies the network namespace of a node's peer among those of all machines."""
+    return inventory.boot_id, next((local.inode for local in inventory.namespaces if local.is_host), None)
 
 
 def _sees_all_processes(inventory: NodeInventory) -> bool:
@@ -282,6 +335,9 @@ def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) 
         protocol="http" if speaks_http else likely_protocol(server.product, server.port),
         open_connections=sum(call.open_connections for _, call in calls),
         new_connections=sum(call.new_connections for _, call in calls),
+        brief_connections=sum(call.brief_connections for _, call in calls),
+        idle_connections=sum(call.idle_connections for _, call in calls),
+        proxy=server.proxy,
         host_names=tuple(sorted({call.host_name for _, call in calls if call.host_name})),
     )
 
@@ -294,9 +350,11 @@ def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -
         for service in network.services:
             if service.listeners or service.name in clients:
                 addresses = listening_addresses(service, network.namespace)
+                wildcards = [listener.address for listener in service.listeners if listener.address.is_wildcard]
                 instance = ServiceInstance(
                     node=network.node,
                     addresses=addresses,
+                    wildcard_ports=tuple(sorted({address.port for address in wildcards})),
                     container=service.container,
                     unix_sockets=service.unix_sockets,
                 )

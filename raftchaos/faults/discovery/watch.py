@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from raftchaos.common.network.socket_table import ClientSocket, read_socket_table
 from raftchaos.common.network.tcp_address import TcpAddress
+from raftchaos.faults.discovery.connection_use import LASTING_SECONDS, is_idle, list_connections
 from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.http_observer import CallConnections, HttpObserver, has_received_http
 from raftchaos.faults.discovery.inventory import NamespaceSnapshot, NodeReader, ServiceProcess, add_sockets
@@ -93,10 +94,13 @@ class _Watch:
         self._new_connections = Counter[_Call]()
         self._gaps: list[DiscoveryGap] = []
         self._is_truncated = False
+        self._observed: list[NetNamespace] = []
+        self._earlier_sockets: dict[int, set[int]] | None = None
+        """The inodes of the connections that were open `LASTING_SECONDS` before the end, by their namespace."""
 
     def run(self) -> NodeInventory:
-        observed = self._find_namespaces() if self._seconds else []
-        with contextlib.closing(HttpObserver(observed)) as observer, LookupObserver(observed) as lookups:
+        self._observed = self._find_namespaces() if self._seconds else []
+        with contextlib.closing(HttpObserver(self._observed)) as observer, LookupObserver(self._observed) as lookups:
             trace = self._start_trace() if self._seconds else None
             self._deadline = time.monotonic() + self._seconds
             if trace is None:
@@ -126,6 +130,7 @@ class _Watch:
     def _follow(self, trace: ConnectionTrace) -> None:
         clients = _ClientTracker(self._reader)
         while True:
+            self._note_earlier_sockets()
             is_last_round = self._is_over()
             cpu_before = time.thread_time()
             for event in trace.read(min(_STOP_CHECK_SECONDS, self._remaining_seconds())):
@@ -140,6 +145,7 @@ class _Watch:
         """Count the connections that appear between snapshots, and return the last snapshot."""
         previous_sockets = None
         while True:
+            self._note_earlier_sockets()
             cpu_before = time.thread_time()
             namespaces = self._snapshot()
             current_sockets = set()
@@ -153,6 +159,25 @@ class _Watch:
                 return namespaces
             previous_sockets = current_sockets
             self._pause(max(_MIN_SAMPLE_PAUSE_SECONDS, (time.thread_time() - cpu_before) / _MAX_SAMPLE_CPU_SHARE))
+
+    def _note_earlier_sockets(self) -> None:
+        if self._earlier_sockets is None and self._remaining_seconds() <= LASTING_SECONDS:
+            self._earlier_sockets = {
+                namespace: {connection.inode for connection in connections}
+                for namespace, connections in list_connections(self._observed).items()
+            }
+
+    def _is_brief(self, namespace: int, client: ClientSocket) -> bool:
+        earlier_sockets = (self._earlier_sockets or {}).get(namespace)
+        return earlier_sockets is not None and client.inode not in earlier_sockets
+
+    def _find_idle_sockets(self) -> set[int]:
+        return {
+            connection.inode
+            for connections in list_connections(self._observed).values()
+            for connection in connections
+            if is_idle(connection, self._seconds)
+        }
 
     def _snapshot(self) -> dict[int, NamespaceSnapshot]:
         self._reader.update_containers(self._containers.read())
@@ -181,11 +206,16 @@ class _Watch:
     ) -> NodeInventory:
         inventory = self._reader.to_inventory(namespaces)
         open_connections = Counter[_Call]()
+        brief_connections = Counter[_Call]()
+        idle_connections = Counter[_Call]()
+        idle_sockets = self._find_idle_sockets()
         open_ports: dict[_Call, set[int]] = defaultdict(set)
         for inode, namespace in namespaces.items():
             for client in _open_clients(namespace):
                 call = _Call(inode, _owner(namespace, client.inode), client.destination)
                 open_connections[call] += 1
+                brief_connections[call] += self._is_brief(inode, client)
+                idle_connections[call] += client.inode in idle_sockets
                 open_ports[call].add(client.source_port)
         # Any other namespace belongs to another node, or to a container that is gone.
         busiest_first = (open_connections + self._new_connections).most_common()
@@ -210,6 +240,8 @@ class _Watch:
                     destination=call.destination,
                     open_connections=open_connections[call],
                     new_connections=self._new_connections[call],
+                    brief_connections=brief_connections[call],
+                    idle_connections=idle_connections[call],
                     has_received_http=call in http_calls,
                     host_name=host_names.get(call),
                 )

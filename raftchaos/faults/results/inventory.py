@@ -116,10 +116,23 @@ class OutboundCall(ApiObject, frozen=True, kw_only=True):
     """The connections that were open when the watch ended."""
     new_connections: int = 0
     """The attempts to connect that were seen during the watch."""
+    brief_connections: int = 0
+    """Those of the open connections that were seen to be only a few seconds old."""
+    idle_connections: int = 0
+    """Those of the open connections that were seen to carry no data during the watch, nor shortly before."""
     has_received_http: bool = False
     """Whether an HTTP/1 response was seen to arrive during the watch."""
     host_name: str | None = None
     """The name that the client looked up in DNS during the watch, and that gave this address."""
+
+
+class LocalProxy(ApiObject, frozen=True, kw_only=True):
+    """A proxy of the node's peer."""
+
+    name: str
+    listen: TcpAddress
+    upstream: TcpAddress
+    """The server to which it forwards. Its host may be a name."""
 
 
 class DiscoveryGapKind(StrEnum):
@@ -156,6 +169,8 @@ class NodeInventory(ApiResponse, frozen=True, kw_only=True):
     container_networks: tuple[str, ...] = ()
     """The IP addresses and ranges of the node's containers, including those that ended during the watch."""
     calls: tuple[OutboundCall, ...] = ()
+    proxies: tuple[LocalProxy, ...] = ()
+    """The peer's proxies, if the node has watched its connections."""
     watched_seconds: float = 0.0
     gaps: tuple[DiscoveryGap, ...] = ()
     omitted_names: tuple[int, ...] | None = ()

@@ -7,7 +7,7 @@ from typing import Final
 
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse, MissingNode
-from raftchaos.faults.results.inventory import DiscoveryGap, ServiceKind
+from raftchaos.faults.results.inventory import DiscoveryGap, DiscoveryGapKind, ServiceKind
 
 DEFAULT_WATCH_SECONDS: Final = 5
 MAX_WATCH_SECONDS: Final = 300
@@ -19,6 +19,8 @@ class ServiceInstance(ApiObject, frozen=True, kw_only=True):
     node: str
     addresses: tuple[TcpAddress, ...]
     """The addresses at which it listens. A wildcard is replaced by the addresses of its network namespace."""
+    wildcard_ports: tuple[int, ...] = ()
+    """The ports on which it listens at every address of its network namespace, and therefore also on loopback."""
     container: str | None = None
     """The name that selects only this container of a Compose service."""
     unix_sockets: tuple[str, ...] = ()
@@ -79,8 +81,24 @@ class ServiceLink(ApiObject, frozen=True, kw_only=True):
     """The connections that were open when the watch ended."""
     new_connections: int
     """The attempts to connect that were seen during the watch."""
+    brief_connections: int = 0
+    """Those of the open connections that were seen to be only a few seconds old, as for one request."""
+    idle_connections: int = 0
+    """Those of the open connections that were seen to carry no data during the watch, nor shortly before."""
+    proxy: str | None = None
+    """The proxy of raftchaos that the clients dialed. The dependency is then its upstream."""
     host_names: tuple[str, ...] = ()
     """The names that the clients were seen to look up in DNS, and that gave these addresses."""
+
+    @property
+    def has_lasting_connections(self) -> bool:
+        """Whether a connection may stay open between requests."""
+        return self.open_connections > self.brief_connections
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the clients were seen neither to connect nor to use their open connections."""
+        return not self.new_connections and 0 < self.open_connections <= self.idle_connections
 
 
 class WatchedNode(ApiObject, frozen=True, kw_only=True):
@@ -99,6 +117,15 @@ class ServiceMap(ApiResponse, frozen=True, kw_only=True):
     links: tuple[ServiceLink, ...]
     nodes: tuple[WatchedNode, ...]
     missing_nodes: tuple[MissingNode, ...]
+    other_names: tuple[str, ...] = ()
+    """The names of what runs but is not among `services`, such as a worker that made no call."""
+
+    def lacks(self, name: str) -> bool:
+        """Return whether it is certain that no service has a name, because every node has listed all of its own."""
+        gaps = {gap.kind for node in self.nodes for gap in node.gaps} - {DiscoveryGapKind.NO_TRACING}
+        if self.missing_nodes or gaps:
+            return False
+        return name not in self.other_names and not self.services_named(name)
 
     def services_named(self, name: str) -> list[MappedService]:
         """Return the service that has a name or, if there is none, all that have it as an alias."""

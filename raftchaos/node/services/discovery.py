@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from raftchaos.common.errors import Busy
+from msgspec.structs import replace
+
+from raftchaos.common.errors import Busy, UsageError
+from raftchaos.common.network.address import parse_address
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.watch import watch_node
-from raftchaos.faults.results.inventory import NodeInventory
+from raftchaos.faults.results.inventory import LocalProxy, NodeInventory
+from raftchaos.node.proxies.proxy_config import ProxyRecord
 
 MAX_WATCHES: Final = 3
 """The maximum number of watches at a time. Each may use a tenth of a processor."""
@@ -19,7 +26,12 @@ MAX_WATCHES: Final = 3
 class Discovery:
     """Watches the connections of this node on request, and keeps nothing afterwards."""
 
-    def __init__(self, containers: ContainerReader | None = None) -> None:
+    def __init__(
+        self,
+        containers: ContainerReader | None = None,
+        proxies: Callable[[], Awaitable[Sequence[ProxyRecord]]] | None = None,
+    ) -> None:
+        self._proxies = proxies
         self._containers = containers or ContainerReader()
         self._slots = asyncio.Semaphore(MAX_WATCHES)
 
@@ -36,7 +48,16 @@ class Discovery:
         thread = ThreadPoolExecutor(1, "discovery")
         async with self._slots:
             try:
-                return await asyncio.wrap_future(thread.submit(watch_node, seconds, self._containers, stop))
+                inventory = await asyncio.wrap_future(thread.submit(watch_node, seconds, self._containers, stop))
             finally:
                 stop.set()
                 thread.shutdown(wait=False)
+        records = () if self._proxies is None else await self._proxies()
+        return replace(inventory, proxies=tuple(_describe_proxies(records)))
+
+
+def _describe_proxies(records: Sequence[ProxyRecord]) -> Iterator[LocalProxy]:
+    for record in records:
+        with contextlib.suppress(UsageError):  # The proxy of a clustered upstream may not have a server yet.
+            listen = TcpAddress(*parse_address(record.listen))
+            yield LocalProxy(name=record.name, listen=listen, upstream=TcpAddress(*parse_address(record.upstream)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
@@ -15,17 +15,20 @@ from raftchaos.cluster.admission.admission import check_environment
 from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.cluster.state.results import raise_for_result
 from raftchaos.cluster.state.targeting import matches
-from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
+from raftchaos.common.errors import Busy, NodeTooSlow, NotFound, Refused
 from raftchaos.common.hints import InspectWith
+from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import PeerMessage
 from raftchaos.common.text import join_names
 from raftchaos.experiments.resolved import OnNoTargets, ResolvedOrchestration
 from raftchaos.experiments.statuses import CoordinationMode
 from raftchaos.faults.discovery.truncation import truncate_inventory
 from raftchaos.faults.results.inventory import NodeInventory, ServiceKind
+from raftchaos.faults.results.service_map import ServiceMap
 from raftchaos.faults.selection.lookup import find_instances, omitted_name, unknown_name
 from raftchaos.node.context import PeerContext
 from raftchaos.node.kubernetes.workload_targets import target_workloads
+from raftchaos.node.services.link_nodes import has_choice_of_nodes, with_link_nodes
 from raftchaos.probes.spec.resolved import ResolvedProbe, SourcePolicy
 
 TIMEOUT_SECONDS: Final = 4.0
@@ -39,6 +42,10 @@ _REFRESH_WAIT_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 0.03
 _READING_PAUSE_SECONDS: Final = 0.25
 """The pause after each reading of this node, which bounds its load however many nodes ask."""
+_LINK_WATCH_SECONDS: Final = 2
+"""How long the nodes watch their connections, if a task could choose among several instances."""
+_MAP_MAX_AGE_SECONDS: Final = 20.0
+"""Submissions share that watch for this long, as a dry run and the task after it do."""
 
 log = logging.getLogger(__name__)
 
@@ -112,6 +119,9 @@ def with_probe_nodes(
 ) -> ResolvedOrchestration:
     """Return the experiment with the nodes among which each `service` probe with `from: one` can find its service.
 
+    The probes of loopback addresses follow the first such probe. So does a restart of a server without a peer, if it
+    may run on any one node.
+
     Raises:
         NodeTooSlow: Only a node that was asked, but has not answered, may run the service.
         Refused: No node runs the service.
@@ -133,6 +143,13 @@ def with_probe_nodes(
                     hint=InspectWith("raftchaos discover", "the services and their dependencies"),
                 )
             probes[index] = replace(probe, preferred_nodes=tuple(sorted(running)))
+    running_nodes = next((probe.preferred_nodes for probe in probes if _watches_any_instance(probe)), None)
+    if running_nodes is None:
+        return orchestration
+    probes = [replace(probe, preferred_nodes=running_nodes) if probe.calls_loopback else probe for probe in probes]
+    is_restart = any(fault.restarted_dependency for step in orchestration.steps for fault in step.faults)
+    if is_restart and not orchestration.services and orchestration.targets == TargetRule(count=1):
+        orchestration = replace(orchestration, service_nodes=running_nodes)
     return replace(orchestration, steady_state=tuple(probes))
 
 
@@ -231,8 +248,20 @@ class _Answer(NamedTuple):
 class ServiceLookup:
     """Exchanges inventories with the other peers on demand. The leader relays between peers that are not connected."""
 
-    def __init__(self, peer: PeerContext, read_inventory: Callable[[], NodeInventory]) -> None:
-        """Create the lookup. `read_inventory` returns the inventory of this node, and blocks."""
+    def __init__(
+        self,
+        peer: PeerContext,
+        read_inventory: Callable[[], NodeInventory],
+        map_services: Callable[[int], Awaitable[ServiceMap]] | None = None,
+    ) -> None:
+        """Create the lookup.
+
+        Args:
+            read_inventory: Returns the inventory of this node, and blocks.
+            map_services: Returns the service map of some seconds. Without it, any node with a service may be chosen.
+        """
+        self._map_services = map_services
+        self._recent_map: tuple[float, ServiceMap] | None = None
         self._peer = peer
         self._read_inventory = read_inventory
         self._answers: dict[str, _Answer] = {}
@@ -244,6 +273,24 @@ class ServiceLookup:
 
     async def resolve_nodes(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
         """Return the experiment with the nodes that run its services now. Raises `Refused`."""
+        orchestration = await self._with_running_nodes(orchestration)
+        if has_choice_of_nodes(orchestration) and (service_map := await self._recent_service_map()):
+            return with_link_nodes(orchestration, service_map)
+        return orchestration
+
+    async def _recent_service_map(self) -> ServiceMap | None:
+        if self._recent_map is None or time.monotonic() - self._recent_map[0] > _MAP_MAX_AGE_SECONDS:
+            if self._map_services is None:
+                return None
+            try:
+                async with asyncio.timeout(_LINK_WATCH_SECONDS + TIMEOUT_SECONDS):
+                    service_map = await self._map_services(_LINK_WATCH_SECONDS)
+            except Busy, TimeoutError:
+                return None
+            self._recent_map = time.monotonic(), service_map
+        return self._recent_map[1]
+
+    async def _with_running_nodes(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
         nodes = self._peer.state.nodes
         asked = live_nodes(nodes, orchestration.environment)
         if any(map(_watches_any_instance, orchestration.steady_state)):

@@ -76,7 +76,7 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     objective: BoundedName | None = None
     """The objective from which a `prometheus` probe gets its parameters and its limits when the task is submitted."""
     preferred_nodes: tuple[BoundedName, ...] = ()
-    """The nodes that could query that objective then, or that ran the service of a `service` probe."""
+    """The nodes that could query that objective then, or that ran the service which the probe observes."""
     calls_loopback: bool = False
     """Whether the probe has a loopback address and no `from`, so that it gets its nodes when the task is submitted."""
 
@@ -89,7 +89,7 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     def as_written(self) -> ResolvedProbe:
         """Return the probe without what it has got from its objective, and without the nodes that it was given."""
         if self.calls_loopback:
-            return replace(self, source_nodes=SourcePolicy.ONE, calls_loopback=False)
+            return replace(self, source_nodes=SourcePolicy.ONE, calls_loopback=False, preferred_nodes=())
         if self.objective is None:
             return replace(self, preferred_nodes=())
         expect = {key: value for key, value in self.expect.items() if key not in ("above", "below")}

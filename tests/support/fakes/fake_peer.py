@@ -56,6 +56,7 @@ from raftchaos.node.objectives.collector import uncollected_states
 from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.proxies.proxy_config import ProxyRecord
 from raftchaos.node.services.discovery import Discovery
+from raftchaos.node.services.service_mapping import ServiceMapper
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.raft.quorum import Quorum
 from raftchaos.raft.replicated_log import CommittedEntry, ProposalResult, ReplicaStatus
@@ -160,6 +161,12 @@ class FakePeer:
         self.analyst: AnalystServices = UnavailableAnalyst()
         self.collector = FakeCollector(log, self.machine, name)
         self.discovery = Discovery()
+        self.service_mapper = ServiceMapper(
+            name,
+            self.discovery,
+            nodes=lambda: self.state.nodes,
+            watch_others=lambda seconds, nodes: self.peers.inventories(seconds, nodes),
+        )
         self.quorum = True
         self.lagging = False
         self.live = True
@@ -340,7 +347,7 @@ class FakePeer:
     def peers(self) -> FakePeer:
         return self
 
-    async def inventories(self, seconds: int) -> FanoutResult:
+    async def inventories(self, seconds: int, nodes: Collection[str] | None = None) -> FanoutResult:
         return FanoutResult({}, {})
 
     async def query_all(

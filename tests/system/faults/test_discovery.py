@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from raftchaos.faults.discovery.connection_use import MIN_IDLE_SECONDS
 from raftchaos.faults.discovery.watch import MAX_CALLS
 from raftchaos.faults.results.inventory import DiscoveryGapKind
 from raftchaos.faults.results.service_map import DependencyKind, ServiceMap
@@ -188,6 +189,29 @@ def test_only_the_links_on_which_http_is_observed_are_http(hosts: list[Host]) ->
     protocols = {link.service: link.protocol for link in discover(host).links}
     observed = dict.fromkeys(["pooled", "short", "translated", "loopback", "contained"], "http")
     assert protocols == {**observed, "other_protocol": None, "idle": None}
+
+
+def test_lasting_and_idle_connections_are_told_apart(hosts: list[Host]) -> None:
+    host = hosts[0]
+    start(host, "local", WEB_SERVER.format(port=7000))
+    start_requests(host, "pooled", ("127.0.0.1", 7000), POOLED)
+    start_requests(host, "short", ("127.0.0.1", 7000), 1)
+    start(host, "idle", POOL.format(address=("127.0.0.1", 7000)))
+    host.run(f"raftchaos discover --seconds {MIN_IDLE_SECONDS:.0f} -o json > map.json")
+    links = msgspec.json.decode((host.folder / "map.json").read_text(), type=ServiceMap).links
+    uses = {link.service: (link.has_lasting_connections, link.is_idle) for link in links}
+    assert uses == {"pooled": (True, False), "short": (False, False), "idle": (True, True)}
+
+
+def test_a_dependency_behind_a_proxy_is_shown_as_its_upstream(hosts: list[Host]) -> None:
+    host = hosts[0]
+    start(host, "cache", SERVER.format(port=6379))
+    host.run("raftchaos peer &> peer.log &")
+    wait_for(host, "raftchaos status --wait")
+    host.run("raftchaos proxy add redis --listen 127.0.0.1:16379 --upstream localhost:6379")
+    start(host, "shop", POOL.format(address=("127.0.0.1", 16379)))
+    (link,) = discover(host).links_from("shop")
+    assert (link.dependency, link.port, link.protocol, link.proxy) == ("cache", 6379, "redis", "redis")
 
 
 def test_without_the_right_to_observe_no_link_is_http(hosts: list[Host]) -> None:

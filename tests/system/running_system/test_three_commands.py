@@ -32,17 +32,19 @@ def start_clients(system: RunningSystem) -> None:
 
 def run_experiments(system: RunningSystem, command: str, exit_code: int) -> Cells:
     """Run experiments, check their cells against curl, and return the cells by dependency and fault."""
-    state_before = system.b.run(HOST_STATE)
+    states_before = [host.run(HOST_STATE) for host in (system.b, system.c)]
     result = system.a.attempt(f"{command} --report report.json --report report.html", timeout=2100)
     assert result.exit_code == exit_code, result.output
-    assert system.b.run(HOST_STATE) == state_before
+    assert [host.run(HOST_STATE) for host in (system.b, system.c)] == states_before
     report = json.loads((system.a.folder / "report.json").read_text())
     tasks = {entry["task"]["id"]: entry["task"] for entry in report["reports"]}
     for cell in report["matrix"]:
         if cell["outcome"] in ("survived", "degradedAndRecovered") or cell["finding"] == "stayedBroken":
-            client = "b" if cell["position"]["dependency"] else "nginx"
+            (affected,) = cell["nodes"]
+            (spared,) = {"b", "c"} - {affected}
+            client = affected if cell["position"]["dependency"] else "nginx"
             assert outcome_seen_by(system.requests_of(client), tasks[cell["task"]]) == cell["outcome"], cell
-            assert outcome_seen_by(system.requests_of("c"), tasks[cell["task"]]) == "survived", cell
+            assert outcome_seen_by(system.requests_of(spared), tasks[cell["task"]]) == "survived", cell
     return {(cell["position"]["dependency"], cell["position"]["fault"]): cell for cell in report["matrix"]}
 
 

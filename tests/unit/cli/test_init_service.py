@@ -139,7 +139,7 @@ def test_http_on_only_some_ports_is_explained() -> None:
 def test_what_a_failover_lacks_is_named(protocol: str) -> None:
     dependency = DATABASE._replace(protocol=protocol)
     assert any("read-only" in note for note in notes_about(dependency))
-    assert any("no failover" in note for note in notes_about(dependency._replace(has_open_connections=False)))
+    assert any("no failover" in note for note in notes_about(dependency._replace(has_lasting_connections=False)))
 
 
 def test_refused_experiments_are_named(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:

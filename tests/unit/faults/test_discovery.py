@@ -14,6 +14,7 @@ from raftchaos.faults.discovery.naming import NO_CONTAINERS, CgroupMembership, n
 from raftchaos.faults.results.inventory import (
     AddressTranslation,
     LocalNamespace,
+    LocalProxy,
     LocalService,
     NodeInventory,
     OutboundCall,
@@ -141,6 +142,18 @@ def node(number: int, services: Sequence[LocalService] = (), calls: Sequence[Out
 
 def links(inventories: Mapping[str, NodeInventory]) -> list[tuple[str | None, str, tuple[str, ...]]]:
     return [(link.service, link.dependency, link.dependency_nodes) for link in join_inventories(inventories).links]
+
+
+@pytest.mark.parametrize(("upstream", "expected"), [("10.0.0.2", ("db", ("b",))), ("db.test", ("db.test:80", ()))])
+def test_a_proxy_stands_for_its_upstream(upstream: str, expected: tuple[str, tuple[str, ...]]) -> None:
+    proxy = LocalProxy(name="db", listen=TcpAddress("127.0.0.1", 80), upstream=TcpAddress(upstream, 80))
+    client = replace(node(1, [server("raftchaos", "127.0.0.1")], [call("shop", "127.0.0.1")]), proxies=(proxy,))
+    assert links({"a": client, "b": node(2, [server("db")])}) == [("shop", *expected)]
+
+
+def test_a_program_without_a_socket_is_known_to_run() -> None:
+    service_map = join_inventories({"a": node(1, [replace(server("worker"), listeners=())])})
+    assert (service_map.services, service_map.lacks("worker"), service_map.lacks("shop")) == ((), False, True)
 
 
 def test_the_instances_of_a_dependency_share_one_link() -> None:

@@ -22,8 +22,8 @@ SHOP = MappedService(
 CONSENTS = frozenset({Consent.CLOSE_DATABASE_CONNECTIONS})
 
 
-def plan_for(protocol: str = "redis", *, has_open_connections: bool = True) -> ServicePlan:
-    dependency = Dependency("db", protocol, "a", has_open_connections=has_open_connections)
+def plan_for(protocol: str = "redis", *, has_lasting_connections: bool = True) -> ServicePlan:
+    dependency = Dependency("db", protocol, "a", has_lasting_connections=has_lasting_connections)
     return ServicePlan(SHOP, [dependency], has_application=False, objectives=["errors"])
 
 
@@ -64,6 +64,6 @@ def test_other_protocols_have_no_read_only_step() -> None:
 
 
 def test_a_service_without_an_open_connection_gets_no_failover() -> None:
-    plan = plan_for(has_open_connections=False)
+    plan = plan_for(has_lasting_connections=False)
     assert FaultKind.FAILOVER not in {experiment.position.fault for experiment in plan_experiments(plan)}
     assert LeftOut.FAILOVER_WITHOUT_CONNECTIONS in left_out_events(plan, *plan.dependencies)

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from raftchaos.common.node_selection import TargetRule
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.table_cells import FaultKind
 from raftchaos.experiments.validation.loader import load_files, resolve
@@ -14,6 +15,7 @@ from raftchaos.faults.results.service_map import MappedService, ServiceInstance
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.service_experiments import plan_experiments
 from raftchaos.onboarding.service_plan import Dependency, ServicePlan
+from raftchaos.probes.spec.resolved import SourcePolicy
 
 SHOP = MappedService(
     name="shop", kind=ServiceKind.UNIT, aliases=(), instances=(ServiceInstance(node="a", addresses=()),)
@@ -34,10 +36,10 @@ def written(dependency: Dependency, fault: FaultKind, *, has_consent: bool = Tru
 def test_a_restart_targets_the_dependency_and_watches_the_service() -> None:
     experiment = written(DATABASE, FaultKind.RESTART)
     assert experiment is not None
-    assert (experiment.targets.names, experiment.services) == (("b",), ["db"])
+    assert (experiment.targets, experiment.services) == (TargetRule(count=1), ["db"])
     assert experiment.consents == (Consent.RESTART_DEPENDENCY,)
     for probe in experiment.steady_state:
-        assert probe.type != "service" or getattr(probe.source_nodes, "names", None) == ("a",)
+        assert probe.type != "service" or probe.source_nodes is SourcePolicy.ONE
 
 
 def test_a_workload_is_restarted_by_deleting_one_of_its_pods() -> None:
@@ -51,7 +53,7 @@ def test_the_command_for_a_server_without_a_peer_runs_beside_the_service() -> No
     dependency = Dependency("10.0.0.2:5432", "postgresql", "a", restart_command=("restart-db", "--fast"))
     experiment = written(dependency, FaultKind.RESTART)
     assert experiment is not None
-    assert (experiment.targets.names, experiment.services) == (("a",), [])
+    assert (experiment.targets, experiment.services) == (TargetRule(count=1), [])
     assert experiment.steps[0].faults[0].parameters["command"] == ["restart-db", "--fast"]
 
 

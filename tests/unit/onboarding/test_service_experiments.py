@@ -8,6 +8,7 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.common.node_selection import TargetRule
 from raftchaos.experiments.resolved import AssertionKind, ResolvedOrchestration
 from raftchaos.experiments.table_cells import FaultKind
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
@@ -76,7 +77,7 @@ def test_each_protocol_gets_its_errors_after_the_milder_faults(protocol: str) ->
     expected = ["shop-db-slow", "shop-db-down", "shop-db-errors", "shop-instance-cut-off"]
     assert [name for name in experiments if name in expected] == expected
     assert experiments["shop-db-errors"].steps[0].faults[0].type == f"{protocol}_error"
-    assert {experiment.targets.names for experiment in experiments.values()} == {("b",)}
+    assert all(experiment.targets == TargetRule(count=1) for experiment in experiments.values())
 
 
 def plan_for_ports(*protocols: str | None, http: Sequence[str] = ()) -> ServicePlan:
@@ -139,9 +140,9 @@ def test_requests_may_fail_only_without_a_required_dependency(is_optional: bool,
 
 
 def test_the_instance_with_the_fault_is_probed_from_its_node() -> None:
-    plan = ServicePlan(service(), [DATABASE], True, instance_parameters={"b": {"url": "http://10.0.0.2:8000"}})
+    plan = ServicePlan(service(), [DATABASE], True, instance_parameters={"url": "http://127.0.0.1:8000"})
     *_, probe = resolved(plan)["shop-db-slow"].steady_state
-    assert (probe.parameters["url"], probe.source_nodes) == ("http://10.0.0.2:8000/cart", SourcePolicy.TARGETS)
+    assert (probe.parameters["url"], probe.source_nodes) == ("http://127.0.0.1:8000/cart", SourcePolicy.TARGETS)
 
 
 def test_the_only_instance_is_not_cut_off() -> None:

@@ -1,0 +1,56 @@
+"""Tests of the nodes that the experiments of `init` get, since they name none."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.faults.results.inventory import LocalService, NodeInventory, ServiceKind
+from raftchaos.faults.spec.traffic_access import Consent
+from raftchaos.node.services.link_nodes import has_choice_of_nodes, with_link_nodes
+from raftchaos.node.services.service_lookup import with_probe_nodes
+from raftchaos.onboarding.service_plan import Dependency, ServicePlan
+from tests.support.service_maps import map_of_links, mapped_service, resolved_experiments, service_link
+
+PLAN = ServicePlan(
+    mapped_service("shop", "ab"),
+    [Dependency("db", None, "a", kind=ServiceKind.UNIT), Dependency("10.0.0.9:1", None, "a", restart_command=("go",))],
+    has_application=True,
+    consents=frozenset({Consent.RESTART_DEPENDENCY}),
+    instance_parameters={"url": "http://127.0.0.1:8000"},
+)
+LINK_FROM_B_TO_D = map_of_links(service_link("shop", "db", nodes=("b",), dependency_nodes=("d",)))
+
+
+def with_shop_on(nodes: str, name: str) -> ResolvedOrchestration:
+    shop = LocalService(name="shop", kind=ServiceKind.UNIT, namespace=1)
+    inventories = {
+        node: NodeInventory(boot_id=node, services=(shop,) if node in nodes else (), namespaces=()) for node in "abcd"
+    }
+    return with_probe_nodes(resolved_experiments(PLAN)[name], inventories, list(inventories))
+
+
+def test_the_fault_goes_to_an_instance_that_calls_the_dependency() -> None:
+    experiment = replace(with_shop_on("ab", "shop-db-slow"), service_nodes=("a", "b"))
+    assert has_choice_of_nodes(experiment)
+    assert with_link_nodes(experiment, LINK_FROM_B_TO_D).service_nodes == ("b",)
+    assert with_link_nodes(experiment, map_of_links()).service_nodes == ("a", "b")
+    assert not has_choice_of_nodes(replace(experiment, service_nodes=("a",)))
+
+
+def test_a_restart_goes_to_the_server_that_is_called_and_is_observed_at_its_caller() -> None:
+    written = resolved_experiments(PLAN)["shop-db-restart"]
+    experiment = replace(with_shop_on("ab", "shop-db-restart"), service_nodes=("c", "d"))
+    experiment = with_link_nodes(experiment, LINK_FROM_B_TO_D)
+    assert experiment.service_nodes == ("d",)
+    nodes = {probe.name: probe.preferred_nodes for probe in experiment.steady_state}
+    assert nodes == {"service shop": ("b",), "cart": (), "instance: cart": ("b",)}
+    assert experiment.digest == written.digest
+
+
+def test_the_command_for_a_server_without_a_peer_runs_beside_the_service() -> None:
+    assert with_shop_on("c", "shop-10-0-0-9-1-restart").service_nodes == ("c",)
+
+
+def test_the_experiments_of_a_service_choose_the_same_node() -> None:
+    assert len({experiment.seed for experiment in resolved_experiments(PLAN).values()}) == 1
