@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from raftchaos.client.slow_nodes import BUSY_PAUSES_SECONDS
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.secrets import concealer_of
-from raftchaos.cluster.state.suite_runs import Attempt, Comparison, EntryResult, SuiteRun
+from raftchaos.cluster.state.suite_runs import Attempt, Comparison, EntryResult, SuiteEntry, SuiteRun
 from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
 from raftchaos.cluster.state_machine import commands
 from raftchaos.common.errors import ApiServerFailed, NodeTooSlow, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
@@ -48,8 +48,8 @@ class SuiteSupport:
     compare: Callable[[ResolvedSuite], Awaitable[Comparison]]
     """Watches the running system, and returns how it differs from a suite."""
     estimate_seconds: Callable[[ResolvedOrchestration], float]
-    restart_experiment: Callable[[ResolvedOrchestration], ResolvedOrchestration]
-    """Returns the experiment that restarts the service which the given one has tested."""
+    restart_experiment: Callable[[ClusterState, SuiteRun, SuiteEntry], ResolvedOrchestration]
+    """Returns the experiment that restarts the service which an entry has left broken."""
     resolve_pods: TargetResolver
     check_targets: Callable[[str, ResolvedOrchestration], Awaitable[object]]
     """Raises `Refused` if the target nodes cannot run an experiment as the task with the given ID."""
@@ -175,7 +175,9 @@ class SuiteRunner:
             return None
         stored = run.suite.experiment(attempt.experiment)
         try:
-            experiment = self._support.restart_experiment(stored) if attempt.is_restart else _in_run(stored, run)
+            experiment = (
+                self._support.restart_experiment(state, run, entry) if attempt.is_restart else _in_run(stored, run)
+            )
             experiment = await look_up_targets(experiment, state, self._now_ms(), self._support.resolve_pods)
             await self._support.check_targets(task_id, experiment)
             # A restart is the cure for what may have caused a warning.

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Coroutine
 from dataclasses import fields
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
@@ -25,11 +25,13 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.factory import build_fault
+from raftchaos.leader.cell_recorder import CellRecorder
 from raftchaos.leader.loop import Leader
 from raftchaos.leader.members.autopilot import Autopilot
 from raftchaos.leader.members.member_polls import MemberPolls
 from raftchaos.leader.members.membership import MembershipManager
 from raftchaos.leader.scheduler import Scheduler
+from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport
 from raftchaos.node.agent.agent import Agent
 from raftchaos.node.agent.halts import LocalHalts
 from raftchaos.node.agent.lease_renewer import LeaseRenewer
@@ -43,6 +45,7 @@ from raftchaos.node.joining.join import wait_for_membership
 from raftchaos.node.joining.peer_replica import PeerReplica
 from raftchaos.node.joining.rejoin import Rejoiner
 from raftchaos.node.log_clock import LogClock
+from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.peer.backend import PeerBackend
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 from raftchaos.raft.replica import ReplicaConfig
@@ -53,6 +56,7 @@ from tests.simulation.process_loop import ProcessLoop
 from tests.simulation.proxy_process import PROXIES, ProxyLink
 from tests.simulation.reaper_process import ReaperLink
 from tests.simulation.service import Prober
+from tests.simulation.suites import SimulatedSurroundings, simulated_restart
 
 if TYPE_CHECKING:
     from tests.simulation.machine import Machine
@@ -236,6 +240,18 @@ class PeerProcess:
         self.scheduler = Scheduler(
             peer, acting=lambda: self.leader.acting, resolve_pods=_without_pods, ask_for_warnings=_no_warnings
         )
+        surroundings = SimulatedSurroundings(machine)
+        self.cell_recorder = CellRecorder(peer, cast(ReportCollector, surroundings), acting=lambda: self.leader.acting)
+        suite_support = SuiteSupport(
+            compare=surroundings.compare,
+            estimate_seconds=lambda experiment: 1.0,
+            restart_experiment=simulated_restart,
+            resolve_pods=_without_pods,
+            check_targets=surroundings.check_targets,
+            ask_for_warnings=_no_warnings,
+            reported_cell=self.cell_recorder.reported_cell,
+        )
+        self.suite_runner = SuiteRunner(peer, suite_support, acting=lambda: self.leader.acting)
         self.sample_reporter = SampleReporter(
             peer,
             set_probes=Prober(self).query,
@@ -299,6 +315,8 @@ class PeerProcess:
                 self.membership.run(),
                 self.autopilot.run(),
                 self.scheduler.run(),
+                self.cell_recorder.run(),
+                self.suite_runner.run(),
                 self.sample_reporter.run(),
                 self._join_and_register(),
                 self._until_end(),

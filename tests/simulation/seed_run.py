@@ -6,16 +6,17 @@ from dataclasses import dataclass, field
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.registry import NodeStatus
-from raftchaos.cluster.state_machine.commands import CancelTask, DrainNode, DropSchedule, ResumeTask
+from raftchaos.cluster.state_machine.commands import CancelTask, DrainNode, DropSchedule, DropSuite, ResumeTask
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.errors import RaftchaosError
-from raftchaos.experiments.schedules import Schedule
+from raftchaos.experiments.schedules import AnySchedule
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.raft.config import Timeouts
 from tests.simulation.cluster import Cluster
 from tests.simulation.machine import Machine
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.peer import PeerProcess
+from tests.simulation.suite_workload import SuiteWorkload
 from tests.simulation.turnover import Turnover
 from tests.simulation.workload import Workload
 from tests.simulation.world import World
@@ -25,6 +26,9 @@ RECOVERY_SECONDS = 90.0
 
 The longest tasks are planned for 18 s, and a task that no node can run is skipped step by step.
 """
+SUITE_RECOVERY_SECONDS = 240.0
+"""The same for suite runs, of which a few may be waiting, each with a pause before every repetition."""
+LEADER_LIFETIME_SECONDS = (2.0, 7.0)
 POLL_INTERVAL_SECONDS = 0.2
 WORK_SECONDS = (2.0, 6.0)
 REST_SECONDS = (4.0, 12.0)
@@ -48,6 +52,8 @@ class Report:
 
 class SeedRun:
     """The run of one seed."""
+
+    recovery_seconds = RECOVERY_SECONDS
 
     def __init__(self, seed: int, seconds: float) -> None:
         self.seed = seed
@@ -99,6 +105,7 @@ class SeedRun:
                 "accepted": len(checks.history.accepted),
                 **{f"deed {name.strip('_')}": count for name, count in sorted(action_counts.items())},
                 **{f"change {reason}": count for reason, count in sorted(checks.members.reasons.items())},
+                **{f"suite {name}": count for name, count in sorted(checks.suites.counts.items())},
                 **{f"log {kind}": count for kind, count in sorted(checks.state.kinds.items())},
             }
         return Report(self.seed, self.world.digest, self.world.violations, self.world.trace, counts)
@@ -132,6 +139,9 @@ class SeedRun:
             for name, schedule in sorted(state.schedules.items()):
                 if not _is_due(peer, schedule):  # A due schedule must first fire or record why it did not.
                     await peer.services.execute(DropSchedule(name))
+            for name, saved in sorted(state.suites.items()):
+                if saved.schedule is None or not _is_due(peer, saved.schedule):
+                    await peer.services.execute(DropSuite(name))
             for name, task in sorted(state.tasks.items()):
                 if cancels_tasks and task.final_status is None:
                     await peer.services.execute(CancelTask(name, "enough"))
@@ -141,14 +151,14 @@ class SeedRun:
             self.world.note("user", f"peace: {error}")
 
     def _wait_for_recovery(self) -> None:
-        end = self.world.now + RECOVERY_SECONDS
+        end = self.world.now + self.recovery_seconds
         while not self.world.violations:
             self.world.run(self.world.now + POLL_INTERVAL_SECONDS)
             obstacle = self._recovery_obstacle()
             if not obstacle:
                 return
             if self.world.now >= end:
-                self.world.violated("G4", f"{RECOVERY_SECONDS:.0f} s after everything was put right: {obstacle}")
+                self.world.violated("G4", f"{self.recovery_seconds:.0f} s after everything was put right: {obstacle}")
 
     def _recovery_obstacle(self) -> str:
         """Return why the cluster has not recovered yet, or an empty string if it has."""
@@ -164,6 +174,8 @@ class SeedRun:
             return obstacle
         if state.schedules:
             return f"schedules are still due: {sorted(state.schedules)}"
+        if state.suites or state.suite_runs:
+            return f"the suites {sorted(state.suites)} are still due, or the runs {sorted(state.suite_runs)} unfinished"
         unfinished = self.cluster.checks.history.unfinished(leader)
         live_nodes = {machine.node_name for machine in machines}
         unconfirmed = [
@@ -267,5 +279,26 @@ class TurnoverRun(SeedRun):
         self.world.run(min(self.seconds, self.world.now + seconds))
 
 
-def _is_due(peer: PeerProcess, schedule: Schedule) -> bool:
+class SuiteSeedRun(SeedRun):
+    """The run of one seed with suites. No user cancels anything after the repair, so every run must end by itself."""
+
+    recovery_seconds = SUITE_RECOVERY_SECONDS
+
+    def __init__(self, seed: int, seconds: float) -> None:
+        super().__init__(seed, seconds)
+        self._rng = self.world.rng("suite plan")
+        self.cancel_after = SUITE_RECOVERY_SECONDS
+        self.workload = SuiteWorkload(self.cluster, every=0.3)
+        self.nemesis = Nemesis(self.cluster, every=self._rng.choice((0.8, 2.0)))
+        self.world.at(self._rng.uniform(*LEADER_LIFETIME_SECONDS), self._kill_leader)
+
+    def _kill_leader(self) -> None:
+        """Kill the leader more often than the nemesis does, since each run should see several."""
+        if self.world.now < self.seconds:
+            self.world.at(self._rng.uniform(*LEADER_LIFETIME_SECONDS), self._kill_leader)
+            if (leader := self.cluster.leader()) is not None:
+                leader.machine.kill_main()
+
+
+def _is_due(peer: PeerProcess, schedule: AnySchedule) -> bool:
     return 0 < schedule.next_due_ms <= peer.machine.wall() * 1000

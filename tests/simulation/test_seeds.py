@@ -1,7 +1,8 @@
 """Simulated clusters violate no invariant under random failures.
 
 `--seeds 1-1000` runs other seeds, and `--simulated-seconds 60` longer ones. A seed gives the same trace in any process,
-and `--seeds 17 -s` prints all of it. `-k turnover` selects the seeds in which hosts also come and go.
+and `--seeds 17 -s` prints all of it. `-k turnover` selects the seeds in which hosts also come and go,
+and `-k suites` those in which users run suites.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import pytest
 
 from raftchaos.cluster.state.autopilot import ChangeReason
 from tests.simulation.seed_run import Report
-from tests.simulation.seeds import run_seed, run_turnover_seed
+from tests.simulation.seeds import run_seed, run_suite_seed, run_turnover_seed
 
 SEEDS = 20
 BATCH = 10
@@ -25,6 +26,15 @@ FURTHER_SEEDS = range(SEEDS + 1, 61)
 QUICK_TURNOVER_SEEDS = (2,)
 TURNOVER_SEEDS = range(1, 41)
 TURNOVER_SECONDS = 30.0  # Enough for a resting observer to be declared failed, to be removed, and to return.
+QUICK_SUITE_SEEDS = (1,)
+SUITE_SEEDS = range(1, 41)
+SUITE_SECONDS = 12.0
+SUITE_SITUATIONS = {
+    "repetition",
+    "restart",
+    "task of a later leader",
+    *(f"end {reason}" for reason in ("complete", "cancelled", "halted", "outOfTime", "abandoned")),
+}
 REPEAT_EVERY = 10
 SEEDS_PER_PROCESS = 100  # A finished seed stays in memory, so its process is replaced after this many.
 TRACE_TAIL_LINES = 120
@@ -100,6 +110,32 @@ def test_a_further_seed_with_turnover_violates_no_invariant(
     seed: int, worker: Pool, other_worker: Pool, pytestconfig: pytest.Config
 ) -> None:
     check_in_workers(run_turnover_seed, seed, TURNOVER_SECONDS, worker, other_worker, pytestconfig)
+
+
+@pytest.mark.parametrize("seed", QUICK_SUITE_SEEDS)
+def test_a_seed_with_suites_violates_no_invariant(seed: int) -> None:
+    assert_no_violation(run_suite_seed(seed, SUITE_SECONDS))
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(900)
+def test_the_runs_of_suites_meet_every_situation() -> None:
+    missing_situations = set(SUITE_SITUATIONS)
+    for seed in SUITE_SEEDS:
+        counts = run_suite_seed(seed, SUITE_SECONDS).counts
+        missing_situations -= {situation for situation in SUITE_SITUATIONS if f"suite {situation}" in counts}
+        if not missing_situations:
+            break
+    assert not missing_situations
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(900)
+@pytest.mark.seeds(SUITE_SEEDS)
+def test_a_further_seed_with_suites_violates_no_invariant(
+    seed: int, worker: Pool, other_worker: Pool, pytestconfig: pytest.Config
+) -> None:
+    check_in_workers(run_suite_seed, seed, SUITE_SECONDS, worker, other_worker, pytestconfig)
 
 
 def check_in_workers(

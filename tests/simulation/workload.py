@@ -99,7 +99,13 @@ class Workload:
             return
         self._count += 1
         peer = self._rng.choice(peers)
-        actions: list[tuple[float, Callable[[PeerProcess], None]]] = [
+        actions = self._actions()
+        weights = [weight for weight, _ in actions]
+        self._rng.choices([action for _, action in actions], weights)[0](peer)
+
+    def _actions(self) -> list[tuple[float, Callable[[PeerProcess], None]]]:
+        """Return what a user may do now, each with its weight."""
+        return [
             (0.34 if self._open_tasks() < OPEN_TASKS else 0.0, self._submit),
             (0.20, self._read),
             (0.10, self._read_strongly),
@@ -113,8 +119,6 @@ class Workload:
             (0.04 if len(self._cluster.checks.state.state.schedules) < SCHEDULES else 0.0, self._schedule),
             (self._filler_weight, self._grow_log),
         ]
-        weights = [weight for weight, _ in actions]
-        self._rng.choices([action for _, action in actions], weights)[0](peer)
 
     # ---- sending requests
 

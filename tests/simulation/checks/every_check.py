@@ -12,6 +12,7 @@ from tests.simulation.checks.listing_check import ListingCheck
 from tests.simulation.checks.log_check import LogCheck
 from tests.simulation.checks.member_check import MemberCheck
 from tests.simulation.checks.state_check import StateCheck
+from tests.simulation.checks.suite_check import SuiteCheck
 from tests.simulation.checks.verdict_check import VerdictCheck
 
 if TYPE_CHECKING:
@@ -32,6 +33,7 @@ class Checks:
         self.members = MemberCheck(cluster)
         self.listing = ListingCheck(cluster)
         self.history = HistoryCheck(cluster)
+        self.suites = SuiteCheck(cluster)
         self.verdicts = VerdictCheck(cluster)
 
     def peer_started(self, peer: PeerProcess) -> None:
@@ -54,6 +56,7 @@ class Checks:
         self.state.applied(peer, entry, result)
         if is_first_to_apply:
             self.members.applied(peer, entry, state_before)
+            self.suites.applied(entry, result, state_before, self.state.state)
             self.listing.check_now()
         self.halts.applied(peer, entry)
 

@@ -26,7 +26,17 @@ if TYPE_CHECKING:
     from tests.simulation.peer import PeerProcess
 
 HASH_EVERY = 7
-UNTRACED_FIELDS = ("orchestration", "directory", "term", "evaluation", "revision", "summary", "damage")
+UNTRACED_FIELDS = (
+    "orchestration",
+    "directory",
+    "term",
+    "evaluation",
+    "revision",
+    "summary",
+    "damage",
+    "suite",
+    "saved",
+)
 
 
 class StateCheck:
@@ -95,10 +105,11 @@ class StateCheck:
 
     def _check_schedules(self, command: c.Command, result: dict[str, Any]) -> None:
         # A user who got no response may save the schedule again. Its task then has the same ID.
-        if isinstance(command, c.SaveSchedule):
-            self._fired = {firing_key for firing_key in self._fired if firing_key[0] != command.schedule.name}
+        if isinstance(command, c.SaveSchedule | c.SaveSuite):
+            name = command.schedule.name if isinstance(command, c.SaveSchedule) else command.saved.name
+            self._fired = {firing_key for firing_key in self._fired if firing_key[0] != name}
         fresh = result.get("ok") and not result.get("repeated")
-        if isinstance(command, c.FireSchedule) and fresh and "waiting" not in result:
+        if isinstance(command, c.FireSchedule | c.FireSuite) and fresh and "waiting" not in result:
             if (command.name, command.at_ms) in self._fired:
                 self._world.violated("SCHEDULE", f"{command.name} has fired twice for {command.at_ms}")
             self._fired.add((command.name, command.at_ms))

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.cluster.secrets import conceal_command
 from raftchaos.cluster.state.cells import CellResult
-from raftchaos.cluster.state.suite_runs import Comparison, SuiteRunOptions
+from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun, SuiteRunOptions
 from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.common.errors import RaftchaosError
@@ -207,9 +207,8 @@ class SuiteCluster(StateMachineDriver):
     async def _ask_for_warnings(self) -> Any:
         return self.warnings
 
-    def _restart_experiment(self, experiment: ResolvedOrchestration) -> ResolvedOrchestration:
-        assert experiment.cell is not None
-        return replace(experiment, name=f"restart-{experiment.cell.service}", cell=None)
+    def _restart_experiment(self, state: object, run: SuiteRun, entry: SuiteEntry) -> ResolvedOrchestration:
+        return orchestration("parallel", step("one", 1), name=f"restart-{entry.broken_service}")
 
 
 class _Peer:

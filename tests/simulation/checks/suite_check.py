@@ -1,0 +1,101 @@
+"""Check each task that a suite run starts against the log, without trusting what the run has noted.
+
+A cell gets a second task only if its first could not tell. The tasks of suite runs never overlap, and none starts after
+a halt or a cancellation, outside its window, or without its lease. No service is restarted without the consent.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from typing import TYPE_CHECKING, Any
+
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.suite_runs import SuiteRun
+from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.cluster.state.tasks import Task
+from raftchaos.cluster.state_machine import commands as c
+from raftchaos.common.errors import RaftchaosError
+from raftchaos.experiments.suites import SUITE_LEASE_SECONDS
+from raftchaos.raft.replicated_log import CommittedEntry
+from tests.simulation.suites import RESTART, simulated_cell
+
+if TYPE_CHECKING:
+    from tests.simulation.cluster import Cluster
+
+
+class SuiteCheck:
+    """The checker of suite runs."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._world = cluster.world
+        self._tasks: dict[tuple[str, str], list[str]] = defaultdict(list)
+        """The tasks of each run and experiment."""
+        self._all_tasks: set[str] = set()
+        self._stopped: set[str] = set()
+        self._renewed_ms: dict[str, int] = {}
+        self._first_terms: dict[str, int] = {}
+        self.counts: Counter[str] = Counter()
+        """How often each situation has occurred, which shows that the seeds are not trivial."""
+
+    def applied(self, entry: CommittedEntry, result: dict[str, Any], before: ClusterState, after: ClusterState) -> None:
+        """Check a command that a peer is the first to apply."""
+        if not (before.suite_runs or after.suite_runs) or not result["ok"] or result.get("repeated"):
+            return
+        try:
+            command = c.decode(entry.command)
+        except RaftchaosError:
+            return
+        for run_id in after.suite_runs.keys() - before.suite_runs.keys():
+            self._renewed_ms[run_id] = after.suite_runs[run_id].submitted_ms
+        if after.halted:
+            self._stopped.update(after.suite_runs)
+        match command:
+            case c.CancelSuiteRun(id=run_id):
+                self._stopped.add(run_id)
+            case c.RenewSuiteRun(id=run_id) if run_id in after.suite_runs:
+                self._renewed_ms[run_id] = after.suite_runs[run_id].renewed_ms
+            case c.StartSuiteTask(id=run_id):
+                for task_id in after.tasks.keys() - before.tasks.keys():
+                    self._check_start(before, before.suite_runs[run_id], after.tasks[task_id])
+            case c.FinishSuiteRun(id=run_id):
+                self._check_end(after, after.finished_suite_runs[run_id])
+
+    def _check_start(self, before: ClusterState, run: SuiteRun, task: Task) -> None:
+        assert run.suite is not None
+        name = task.orchestration.name
+        earlier_tasks = self._tasks[run.id, name]
+        lease_ends_ms = self._renewed_ms[run.id] + 1000 * SUITE_LEASE_SECONDS
+        problems = {
+            "after a halt or a cancellation": run.id in self._stopped,
+            "outside its window": run.window_ends_ms is not None and task.submitted_ms >= run.window_ends_ms,
+            "without its lease": run.options.is_attended and task.submitted_ms >= lease_ends_ms,
+            "beside another task of a suite": not self._all_tasks.isdisjoint(before.tasks),
+            "without the consent to a restart": name == RESTART and not run.suite.may_restart_services,
+            "although its cell needs no further task": name != RESTART and not _may_follow(before, earlier_tasks),
+        }
+        for problem, is_present in problems.items():
+            if is_present:
+                self._world.violated("SUITE", f"{run.id} has started {task.id} {problem}")
+        self.counts["restart" if name == RESTART else "repetition" if earlier_tasks else "cell"] += 1
+        if self._first_terms.setdefault(run.id, before.term) != before.term:
+            self.counts["task of a later leader"] += 1
+        earlier_tasks.append(task.id)
+        self._all_tasks.add(task.id)
+
+    def _check_end(self, state: ClusterState, run: SuiteRun) -> None:
+        self.counts[f"end {run.stop_reason or 'complete'}"] += 1
+        has_broken_service = any(entry.broken_service for entry in run.entries)
+        for entry in run.entries:
+            tasks = self._tasks[run.id, entry.experiment]
+            if tasks and (tasks[-1] in state.tasks or entry.result is None or entry.result.task != tasks[-1]):
+                self._world.violated("SUITE", f"{run.id} has ended without the result of {tasks[-1]}")
+            if not (entry.result or entry.refusal or run.stop_reason or has_broken_service):
+                self._world.violated("SUITE", f"{run.id} has left out {entry.experiment} for no reason")
+
+
+def _may_follow(state: ClusterState, earlier_tasks: list[str]) -> bool:
+    """Return whether a cell may get another task: it has had none, or only one that could not tell."""
+    if len(earlier_tasks) != 1:
+        return not earlier_tasks
+    summary = state.finished_tasks.get(earlier_tasks[0])
+    return summary is not None and not simulated_cell(decode_summary(summary)).is_conclusive

@@ -1,0 +1,100 @@
+"""Simulated users of suites, who submit, schedule, attend, abandon, resume and cancel runs beside the other users."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from raftchaos.cluster.state.suite_runs import WINDOW_MARGIN_MS, SuiteRunOptions
+from raftchaos.cluster.state_machine import commands as c
+from raftchaos.common.node_selection import TargetRule
+from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.experiments.schedules import ScheduleTiming, SuiteSchedule
+from raftchaos.experiments.statuses import CoordinationMode
+from raftchaos.experiments.suites import SUITE_RENEWAL_SECONDS, ResolvedSuite, SavedSuite
+from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
+from tests.simulation.effects import BURN
+from tests.simulation.peer import PeerProcess
+from tests.simulation.workload import Workload
+
+CELLS = ("front-shop-slow", "shop-db-slow", "shop-db-down", "mail-db-slow")
+OPEN_RUNS = 2
+TASK_DEADLINE = 15.0
+RENEWAL_COUNTS = (0, 0, 1, 100)
+"""How often a command renews its lease before it is killed."""
+
+
+class SuiteWorkload(Workload):
+    """A workload in which most tasks are those of suite runs."""
+
+    def _actions(self) -> list[tuple[float, Callable[[PeerProcess], None]]]:
+        state = self._cluster.checks.state.state
+        return [
+            (0.50 if len(state.suite_runs) < OPEN_RUNS else 0.0, self._submit_run),
+            (0.05 if not state.suites else 0.0, self._schedule_suite),
+            (0.01 if state.suite_runs else 0.0, self._cancel_run),
+            (0.03 if self._open_tasks() < OPEN_RUNS else 0.0, self._submit_cell),
+            (0.02, self._cancel),
+            (0.006, self._halt),
+            (0.50 if state.halted else 0.0, self._resume),
+            (0.50, self._read),
+        ]
+
+    def _execute(self, peer: PeerProcess, description: str, command: c.Command) -> None:
+        self._write(peer, description, lambda target: target.services.execute(command))
+
+    def _submit_run(self, peer: PeerProcess) -> None:
+        run_id = f"run{self._count}"
+        options = SuiteRunOptions(is_attended=self._rng.random() < 0.4, resume=self._rng.random() < 0.2)
+        self._execute(peer, f"submit {run_id}", c.SubmitSuiteRun(run_id, self._suite("once"), options))
+        if options.is_attended:
+            self._world.at(SUITE_RENEWAL_SECONDS, self._renew, run_id, self._rng.choice(RENEWAL_COUNTS))
+
+    def _renew(self, run_id: str, renewals_left: int) -> None:
+        if not renewals_left or run_id not in self._cluster.checks.state.state.suite_runs:
+            return
+        self._world.at(SUITE_RENEWAL_SECONDS, self._renew, run_id, renewals_left - 1)
+        if peers := list(self._cluster.peers()):
+            self._execute(self._rng.choice(peers), f"renew {run_id}", c.RenewSuiteRun(run_id))
+
+    def _schedule_suite(self, peer: PeerProcess) -> None:
+        suite = self._suite(f"every{self._count}")
+        due_ms = int(peer.machine.wall() * 1000) + self._rng.randint(0, 2_000)
+        schedule = SuiteSchedule(suite.name, ScheduleTiming(mean_seconds=4.0), next_due_ms=due_ms)
+        self._execute(peer, f"save the suite {suite.name}", c.SaveSuite(SavedSuite(suite, schedule)))
+
+    def _cancel_run(self, peer: PeerProcess) -> None:
+        run_id = self._rng.choice(list(self._cluster.checks.state.state.suite_runs))
+        self._execute(peer, f"cancel {run_id}", c.CancelSuiteRun(run_id, "a user", self._rng.random() < 0.3))
+
+    def _submit_cell(self, peer: PeerProcess) -> None:
+        """Submit a single cell, for which the runs have to wait."""
+        task = f"t{self._count}"
+        experiment = self._cell("other-db-slow")
+        self._request(peer, f"submit {task}", lambda target: target.services.submit(task, experiment), lambda _: None)
+
+    def _suite(self, name: str) -> ResolvedSuite:
+        rng = self._rng
+        has_window = rng.random() < 0.3
+        return ResolvedSuite(
+            name,
+            tuple(map(self._cell, rng.sample(CELLS, rng.randint(2, len(CELLS))))),
+            window_seconds=WINDOW_MARGIN_MS / 1000 + rng.uniform(1.0, 8.0) if has_window else None,
+            may_restart_services=rng.random() < 0.5,
+        )
+
+    def _cell(self, name: str) -> ResolvedOrchestration:
+        service, dependency, fault = name.split("-")
+        step = ResolvedStep(
+            "s0", "simulated", (ResolvedFault(BURN, {"part": "cpu"}),), self._rng.choice((0.2, 0.6, 2.0))
+        )
+        return ResolvedOrchestration(
+            name=name,
+            mode=CoordinationMode.PARALLEL,
+            targets=TargetRule(count=self._rng.choice((1, 2))),
+            steps=(step,),
+            limits=SafetyLimits(),
+            deadline_seconds=TASK_DEADLINE,
+            seed=self._rng.randrange(1_000),
+            cell=CellDefinition(service, dependency, fault),
+        )

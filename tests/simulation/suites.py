@@ -1,0 +1,69 @@
+"""What the leader learns about the cells and the nodes of a simulated suite."""
+
+from __future__ import annotations
+
+import zlib
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun
+from raftchaos.cluster.state.task_summary import FinishedTask
+from raftchaos.common.errors import NodeTooSlow
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
+
+if TYPE_CHECKING:
+    from tests.simulation.machine import Machine
+
+RESTART = "restart"
+"""The name of the experiment that restarts a service."""
+BUSY_SHARE = 0.05
+_PASSED = (Verdict.PASSED, CellOutcome.SURVIVED, None)
+_TEMPORARY = (Verdict.INCONCLUSIVE, CellOutcome.UNKNOWN, CellFinding.SLOW_BEFORE)
+_BROKEN = (Verdict.FAILED, CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN)
+_RESULTS = (_PASSED,) * 4 + (_BROKEN, _TEMPORARY)
+
+
+def simulated_cell(summary: FinishedTask) -> TableCell:
+    """Return the cell of a task named SERVICE-DEPENDENCY-FAULT. It is arbitrary, but the same for every leader."""
+    service, dependency, fault = summary.name.split("-")
+    is_complete = summary.status is TaskStatus.COMPLETED
+    verdict, outcome, finding = _RESULTS[zlib.crc32(summary.id.encode()) % len(_RESULTS)] if is_complete else _TEMPORARY
+    position = CellPosition(service, dependency, FaultKind(fault))
+    return TableCell(position=position, experiment=summary.name, outcome=outcome, finding=finding, verdict=verdict)
+
+
+class SimulatedSurroundings:
+    """The answers that a leader gets from other nodes. Each takes time, in which the leader may be deposed."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._rng = machine.cluster.world.rng(f"suites {machine.name}")
+
+    async def collect(self, summary: FinishedTask, *_: object) -> Any:
+        """Return the report of a task, as `ReportCollector` does."""
+        await self._machine.wait(0.01, 0.3)
+        return SimpleNamespace(cell=simulated_cell(summary))
+
+    async def compare(self, suite: ResolvedSuite) -> Comparison:
+        """Find no difference between a suite and the system."""
+        await self._machine.wait(0.01, 0.5)
+        return Comparison()
+
+    async def check_targets(self, task: str, experiment: ResolvedOrchestration) -> None:
+        """Accept an experiment, unless a node happens to be busy."""
+        await self._machine.wait(0.01, 0.5)
+        if self._rng.random() < BUSY_SHARE:
+            raise NodeTooSlow("a node is busy")
+
+
+def simulated_restart(state: ClusterState, run: SuiteRun, entry: SuiteEntry) -> ResolvedOrchestration:
+    """Return an experiment that stands for the restart of an entry's service."""
+    assert run.suite is not None
+    return replace(run.suite.experiment(entry.experiment), name=RESTART, cell=None)
