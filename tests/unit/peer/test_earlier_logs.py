@@ -11,15 +11,19 @@ which a task ends. Each comes with the snapshots that the release took after two
 from __future__ import annotations
 
 import functools
+import json
 import lzma
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgpack
+import msgspec
 import pytest
 
+from raftchaos.api.handlers.table import table_view
 from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.dedup import ResultCache
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.invariants import check
@@ -106,6 +110,29 @@ def test_the_log_and_the_snapshot_of_a_release_have_the_same_tasks(release: str)
     assert from_log["tasks"] == from_snapshot["tasks"]
     assert from_log["finished"]
     assert from_log["finished"] == from_snapshot["finished"]
+
+
+@pytest.mark.parametrize("kind", ["log", "snapshot"])
+def test_a_data_directory_of_0_4_0_has_its_cells_and_schedules(kind: str) -> None:
+    """A peer of that release has written the directories, and its API has given what `expected.json` holds."""
+    folder = DATA / "0.4.0" / "with-cells"
+    expected = json.loads((folder / "expected.json").read_text())
+    state = stored_state("0.4.0", folder / kind)
+    assert check(state) == []
+    assert json.loads(msgspec.json.encode(table_view(state).cells)) == expected["cells"]
+    schedules = [
+        {
+            "name": name,
+            "digest": schedule.digest,
+            "suspended": schedule.suspended,
+            "when": schedule.timing.cron,
+            "timeZone": schedule.timing.time_zone,
+            "savedBy": schedule.saved_by,
+        }
+        for name, schedule in sorted(state.schedules.items())
+    ]
+    assert schedules == expected["schedules"]
+    assert snapshot.unpack(snapshot.pack(snapshot.Snapshot(1, state, ResultCache()))).state == state
 
 
 @pytest.mark.parametrize("release", [release for release in RELEASES if release not in CONVERTED_RELEASES])
