@@ -57,6 +57,9 @@ FROZEN_COMMAND = "unit/scan/targets/test_frozen_command.py"
 VOTERS = "unit/cluster/autopilot/test_voters.py"
 FAILED_NODES = "unit/cluster/autopilot/test_failed_nodes.py"
 AUTOPILOT = "simulation/test_autopilot.py"
+SUITE_STATE = "unit/cluster/state_machine/test_suites.py"
+SUITE_RULES = "unit/leader/test_suite_runner.py"
+SUITE_SEEDS = "simulation/test_seeds.py::test_the_runs_of_suites_meet_every_situation"
 OBSERVERS = f"{TRANSCRIPT}[observers_follow_the_next_leader]"
 REPLACED = f"{TRANSCRIPT}[a_removed_node_comes_back_as_a_new_member]"
 
@@ -67,6 +70,184 @@ def correction(name: str, function: str, body: str) -> Mutant:
 
 
 MUTANTS = (
+    # ---- suites
+    Mutant(
+        "an attempt of a suite run starts only once",
+        "cluster.state_machine.apply.suite_runs:_entry_that_is_due",
+        "number MAX_ATTEMPTS",
+        SUITE_STATE,
+        "True",
+    ),
+    Mutant(
+        "a suite run has one task at a time",
+        "cluster.state_machine.apply.suite_runs:_entry_that_is_due",
+        "current",
+        SUITE_STATE,
+    ),
+    Mutant(
+        "a stopped suite run starts no task",
+        "cluster.state_machine.apply.suite_runs:_entry_that_is_due",
+        "status RUNNING",
+        SUITE_STATE,
+    ),
+    Mutant("suite runs take turns", "cluster.state_machine.apply.suite_runs:begin_suite_run", "iter", SUITE_STATE),
+    Mutant(
+        "a service is restarted only with the consent",
+        "cluster.state_machine.apply.suite_runs:_entry_that_is_due",
+        "may_restart_services",
+        SUITE_STATE,
+        "True",
+    ),
+    Mutant(
+        "a suite run starts no task without its lease",
+        "cluster.state_machine.apply.suite_runs:start_suite_task",
+        "lacks_lease",
+        SUITE_STATE,
+    ),
+    Mutant(
+        "a suite run starts no task outside its window",
+        "cluster.state_machine.apply.suite_runs:_reason_to_stop",
+        "is_out_of_time",
+        SUITE_STATE,
+    ),
+    Mutant(
+        "a suite run ends with its owner's token",
+        "cluster.state_machine.apply.suite_runs:_reason_to_stop",
+        "is_token_valid",
+        SUITE_RULES,
+    ),
+    Mutant(
+        "a freeze stops a suite run",
+        "cluster.state_machine.apply.suite_runs:_reason_to_stop",
+        "check_freezes",
+        SUITE_RULES,
+    ),
+    Mutant("a halt stops all suite runs", "cluster.state_machine.apply.halts:halt", "stop_all", SUITE_RULES, "pass"),
+    Mutant(
+        "a halt stops the simulated suite runs",
+        "cluster.state_machine.apply.halts:halt",
+        "stop_all",
+        SUITE_SEEDS,
+        "pass",
+    ),
+    Mutant(
+        "a cancelled suite run cancels its task",
+        "cluster.state_machine.apply.suite_runs:_cancel_current_task",
+        "",
+        SUITE_RULES,
+        "return",
+    ),
+    Mutant(
+        "a suite's schedule needs its owner's token",
+        "cluster.state_machine.apply.suites:_start_scheduled_run",
+        "owner_problem",
+        SUITE_STATE,
+    ),
+    Mutant(
+        "a backup holds no secrets of suites",
+        "experiments.suites:ResolvedSuite.without_secrets",
+        "",
+        SUITE_STATE,
+        "return self",
+    ),
+    Mutant(
+        "a restored suite run starts no task",
+        "peer.recovery.initial_state:prepare_restored_state",
+        "stop_all",
+        SUITE_STATE,
+        "pass",
+    ),
+    Mutant(
+        "a task that overruns the window of its suite is cancelled",
+        "leader.suite_runner:SuiteRunner._next_command",
+        "is_overdue OUT_OF_TIME",
+        SUITE_RULES,
+        "return None",
+    ),
+    Mutant(
+        "a suite run whose command is gone ends",
+        "leader.suite_runner:SuiteRunner._next_command",
+        "ABANDONED",
+        SUITE_SEEDS,
+        "return None",
+    ),
+    Mutant(
+        "a scheduled suite adds no fault to a node with a warning",
+        "leader.suite_runner:SuiteRunner._start",
+        "heeds_warnings",
+        SUITE_RULES,
+    ),
+    Mutant(
+        "a broken service gets no further fault",
+        "dependency_table.suite_rules:find_blockers",
+        "",
+        SUITE_RULES,
+        "return {}",
+    ),
+    Mutant(
+        "the callers of a broken service get no further fault",
+        "dependency_table.suite_rules:affected_services",
+        "",
+        SUITE_RULES,
+        "return {broken_service}",
+    ),
+    Mutant("what is gone gets no fault", "dependency_table.suite_rules:is_gone", "", SUITE_RULES, "return False"),
+    Mutant(
+        "a cell that has passed or failed is not repeated",
+        "dependency_table.suite_rules:_needs_attempt",
+        "should_repeat",
+        SUITE_SEEDS,
+        "True",
+    ),
+    Mutant(
+        "a cell that cannot end within the window does not start",
+        "dependency_table.suite_rules:next_attempt",
+        "expected_ms",
+        SUITE_RULES,
+        "True",
+    ),
+    Mutant(
+        "a repetition waits until the previous task is no confounder",
+        "dependency_table.suite_rules:earliest_start_ms",
+        "",
+        SUITE_RULES,
+        "return 0",
+    ),
+    Mutant(
+        "a run with a window begins with the most urgent cells",
+        "dependency_table.suite_rules:_urgency",
+        "",
+        SUITE_RULES,
+        "return False, 0",
+    ),
+    Mutant(
+        "a cell that could not tell for a temporary reason is repeated",
+        "dependency_table.suite_results:_is_temporary",
+        "",
+        SUITE_RULES,
+        "return False",
+    ),
+    Mutant(
+        "a service that is unhealthy by itself is not restarted",
+        "dependency_table.suite_results:_is_restart_the_remedy",
+        "",
+        SUITE_RULES,
+        "return True",
+    ),
+    Mutant(
+        "a resumed run spares a service that is still broken",
+        "dependency_table.suite_start:_is_still_broken",
+        "",
+        SUITE_RULES,
+        "return False",
+    ),
+    Mutant(
+        "something untested keeps a suite from passing",
+        "dependency_table.suite_outcome:_may_have_gaps",
+        "",
+        SUITE_RULES,
+        "return False",
+    ),
     # ---- services by name
     Mutant(
         "a cgroup that holds other programs does not select a service",

@@ -122,7 +122,9 @@ def test_a_seed_with_suites_violates_no_invariant(seed: int) -> None:
 def test_the_runs_of_suites_meet_every_situation() -> None:
     missing_situations = set(SUITE_SITUATIONS)
     for seed in SUITE_SEEDS:
-        counts = run_suite_seed(seed, SUITE_SECONDS).counts
+        report = run_suite_seed(seed, SUITE_SECONDS)
+        assert_no_violation(report)
+        counts = report.counts
         missing_situations -= {situation for situation in SUITE_SITUATIONS if f"suite {situation}" in counts}
         if not missing_situations:
             break
