@@ -6,7 +6,8 @@ Every peer runs these components, and they act while it leads. The election itse
 - `planning` decides what each task does next, and `term_planner` runs that in threads.
 - `members` admits and removes members, and replaces voters.
 - `scheduler` starts the tasks of schedules, unless `schedule_warnings` holds them back.
-- `suite_runner` starts the tasks of suite runs. Both it and the scheduler complete an experiment with `target_lookup`.
+- `suite_runner` starts the tasks of suite runs. `suite_support` compares a suite with the system, and plans restarts.
+- `target_lookup` completes an experiment of a schedule or a suite just before it starts.
 - `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
 - `cell_recorder` adds the results of finished tasks to the dependency table.
 - `reporting` delivers the notifications, and writes each peer's audit trail.

@@ -26,6 +26,7 @@ from raftchaos.common.identity.usage_lock import TaskOwners
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.node_selection import NODE_LABEL
 from raftchaos.common.system.clock import Clock
+from raftchaos.dependency_table.estimate import estimate_seconds
 from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import read_inventory
 from raftchaos.faults.results.inventory import NodeInventory
@@ -38,6 +39,8 @@ from raftchaos.leader.members.membership import MembershipManager
 from raftchaos.leader.pod_replacements import PodReplacementFinder
 from raftchaos.leader.reporting import Reporting
 from raftchaos.leader.scheduler import Scheduler
+from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport
+from raftchaos.leader.suite_support import compare_with_system, restart_after
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.node.agent.agent import Agent
 from raftchaos.node.agent.capability_check import CapabilityChecker
@@ -275,6 +278,16 @@ class Peer:
             resolve_pods=self._api_backend.resolve_pods,
             ask_for_warnings=lambda: survey_cluster(peer_context, own_warnings, self.health_reports),
         )
+        suite_support = SuiteSupport(
+            compare=lambda suite: compare_with_system(self.service_mapper.service_map, suite),
+            estimate_seconds=estimate_seconds,
+            restart_experiment=restart_after,
+            resolve_pods=self._api_backend.resolve_pods,
+            check_targets=self._api_backend.check_targets,
+            ask_for_warnings=lambda: survey_cluster(peer_context, own_warnings, self.health_reports),
+            reported_cell=self.cell_recorder.reported_cell,
+        )
+        self.suite_runner = SuiteRunner(peer_context, suite_support, acting=lambda: self.leader.acting)
         self.pod_replacements = PodReplacementFinder(
             peer_context, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods
         )
@@ -408,6 +421,7 @@ class Peer:
                 self.lease_renewer.run(),
                 self.leader.run(),
                 self.scheduler.run(),
+                self.suite_runner.run(),
                 self.pod_replacements.run(),
                 self.cell_recorder.run(),
                 self.membership.run(),
