@@ -8,6 +8,7 @@ from msgspec import Meta
 
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Finite, Record
+from raftchaos.common.schema.api_body import ApiObject
 
 
 class CountsDuringFaults(Record, frozen=True, array_like=True):
@@ -25,6 +26,25 @@ class CountsDuringFaults(Record, frozen=True, array_like=True):
         return CountsDuringFaults(
             self.total + other.total, self.failed + other.failed, max(self.outage_ms, other.outage_ms)
         )
+
+
+class RequestCounts(ApiObject, frozen=True):
+    """The requests to a service from the first fault until the end of its task."""
+
+    total: Count = 0
+    failed: Count = 0
+    """The requests that got an error or no answer, including those whose connection was refused."""
+    late: Count = 0
+    """The other requests that were known to be late. There may have been more."""
+
+    @property
+    def bad(self) -> int:
+        """The number of requests that failed or were late."""
+        return self.failed + self.late
+
+    def plus(self, other: RequestCounts) -> RequestCounts:
+        """Return the sum of these counts and `other`."""
+        return RequestCounts(self.total + other.total, self.failed + other.failed, self.late + other.late)
 
 
 class ResponseTimePercentiles(Record, frozen=True, array_like=True):

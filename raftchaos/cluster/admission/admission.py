@@ -55,6 +55,7 @@ _DEPENDENCY_CALLS_BYTES = limits.MAX_NAME_LENGTH + limits.MAX_PROXY_NAME_LENGTH 
 """The size of the calls of one probe or load to one dependency."""
 _REACH_BYTES = 8 * limits.MAX_NAME_LENGTH
 """The size of the reason about a fault's reach, which holds at most six names."""
+_REQUEST_COUNTS_BYTES = 64
 _SWITCH_BYTES = limits.MAX_SERVICE_REASON_BYTES + 32
 _SERVICE_NAMES_BYTES = limits.MAX_TASK_SERVICES * (limits.MAX_PROXY_NAME_LENGTH + 2)
 
@@ -183,7 +184,7 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
     proxy_bytes = sum(len(proxy) + 10 for name in task.targets if name in nodes for proxy in nodes[name].proxies)
     evaluation_bytes = 3 * limits.MAX_SERVICE_REASON_BYTES
     if any(probe.watches_service for probe in orchestration.steady_state):
-        evaluation_bytes += limits.MAX_SERVICE_REASON_BYTES
+        evaluation_bytes += limits.MAX_SERVICE_REASON_BYTES + _REQUEST_COUNTS_BYTES
     evaluation_bytes += sum(len(probe.name.encode()) + _PROBE_RESULT_BYTES for probe in orchestration.steady_state)
     evaluation_bytes += len(orchestration.hooks) * len(HookAt) * _HOOK_RESULT_BYTES
     evaluation_bytes += sum(

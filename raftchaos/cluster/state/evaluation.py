@@ -11,7 +11,7 @@ from raftchaos.cluster.state.dependency_calls import StoredDependencyCalls
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Record
 from raftchaos.common.schema.reason import Abridged
-from raftchaos.experiments.probe_summaries import StoredProbeSummary
+from raftchaos.experiments.probe_summaries import RequestCounts, StoredProbeSummary
 from raftchaos.experiments.reasons.assertions import AssertionReason
 from raftchaos.experiments.reasons.execution import Reach
 from raftchaos.experiments.reasons.service import ServiceFinding
@@ -71,5 +71,7 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     """The judged requests that a fault missed or may have missed. None if there are none, or nothing was measured."""
     service_finding: ServiceFinding | None = None
     """The worst finding of the task's `service` probes, or None if it has none."""
+    service_requests: RequestCounts = RequestCounts()
+    """The plain HTTP requests to all instances that the probe of that finding has watched."""
     damage: TaskDamage = ()
     """What the services of those probes still lacked at the end. A finished task's summary leaves it out."""

@@ -25,7 +25,7 @@ from raftchaos.common.errors import NotFound, UsageError
 from raftchaos.common.hints import DidYouMean, InspectWith
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.errors import closest_match
-from raftchaos.experiments.probe_summaries import ResponseTimePercentiles, StoredProbeSummary
+from raftchaos.experiments.probe_summaries import RequestCounts, ResponseTimePercentiles, StoredProbeSummary
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.service import ServiceFinding
 from raftchaos.experiments.secrets import without_secrets
@@ -260,6 +260,7 @@ def reason_view(reason: AnyReason) -> ReasonView:
 
 def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
     """Return what the task observed about the service under test."""
+    finding = evaluation.service_finding
     return ServiceOutcome(
         client_summary=describe(evaluation.client_summary),
         time_to_recovery_ms=evaluation.time_to_recovery_ms,
@@ -274,11 +275,11 @@ def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
         ),
         fault_summary=describe(evaluation.fault_summary),
         dependency_calls=tuple(DependencyCalls(**asdict(calls)) for calls in evaluation.dependency_calls),
-        observed=None if evaluation.service_finding is None else _observed_service(evaluation.service_finding),
+        observed=None if finding is None else _observed_service(finding, evaluation.service_requests),
     )
 
 
-def _observed_service(finding: ServiceFinding) -> ObservedService:
+def _observed_service(finding: ServiceFinding, requests: RequestCounts) -> ObservedService:
     return ObservedService(
         probe=finding.probe,
         result=finding.result,
@@ -286,6 +287,7 @@ def _observed_service(finding: ServiceFinding) -> ObservedService:
         is_failure=finding.is_failure,
         text=describe(finding),
         advice=advise_on_finding(finding),
+        requests=requests if requests.total else None,
         restarts=finding.restarts,
         has_unchecked_work=finding.has_unchecked_work,
     )

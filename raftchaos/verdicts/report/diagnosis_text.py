@@ -11,9 +11,11 @@ from typing import assert_never
 from raftchaos.common.text import format_names
 from raftchaos.measurements.probe_failure_text import describe_failure
 from raftchaos.reports import fixes
+from raftchaos.reports.text import as_sentence
 from raftchaos.verdicts.results import diagnosis as diagnoses
 from raftchaos.verdicts.results.diagnosis import Diagnosis, ReportedDiagnosis
 from raftchaos.verdicts.results.report import SERVER_ERROR_CLASS
+from raftchaos.verdicts.wording.service_sentences import describe_requests
 
 
 def describe_diagnosis(diagnosis: Diagnosis) -> ReportedDiagnosis:
@@ -29,7 +31,8 @@ def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:  # noqa: C901 - o
     cause = fixes.errors_from(names)
     match diagnosis:
         case diagnoses.ObservedFailure(finding=finding):
-            return f"{finding.text[:1].upper()}{finding.text[1:]}.", finding.advice or ""
+            sentences = (as_sentence(finding.text), describe_requests(finding.requests))
+            return " ".join(filter(None, sentences)), finding.advice or ""
         case diagnoses.NoRecoveryUnderFault(limit_seconds=limit_seconds):
             return (
                 f"{during}, {request} still failed after {limit_seconds:g} s, in which the service had to recover.",

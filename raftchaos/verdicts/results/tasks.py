@@ -14,6 +14,7 @@ from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Reason
 from raftchaos.common.schema.reason import BaseReason, code_of
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceResult
 from raftchaos.experiments.statuses import CoordinationMode, InterruptReason, ReasonCategory, RedirectPhase, TaskStatus
 from raftchaos.experiments.validation.messages import (
@@ -285,6 +286,8 @@ class ObservedService(ApiObject, frozen=True, kw_only=True):
     """What was seen, as a clause."""
     advice: str | None
     """What to do about it, or null if it calls for nothing."""
+    requests: RequestCounts | None = None
+    """The plain HTTP requests to all watched instances since the first fault, or null if none was seen."""
     restarts: int
     """How often a process of the service exited and was replaced."""
     has_unchecked_work: bool

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Final, assert_never
 
+from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding
 from raftchaos.reports import fixes
+from raftchaos.reports.text import count_of
 
 _STATUSES_OF_A_STOP: Final = (None, 0, -15, -9, 128 + 15, 128 + 9)
 """The statuses that a process may have after SIGTERM or SIGKILL, also as a shell or the JVM reports them."""
@@ -19,6 +21,16 @@ def describe_finding(finding: ServiceFinding) -> str:
     if finding.restarts and finding.cause is not ServiceCause.RESTARTED:
         clause += f"; the service was restarted {_times(finding.restarts)}"
     return clause
+
+
+def describe_requests(requests: RequestCounts | None) -> str | None:
+    """Return a sentence with the numbers of failed and late requests, or None if there were none."""
+    if requests is None or not requests.bad:
+        return None
+    clauses = [f"{requests.failed} failed"] if requests.failed else []
+    if requests.late:
+        clauses.append(f"{requests.late} {'was' if requests.late == 1 else 'were'} late")
+    return f"Of {count_of(requests.total, 'request')} since the first fault, {' and '.join(clauses)}."
 
 
 def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for each cause
@@ -45,8 +57,8 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
         case ServiceCause.RESTARTED:
             return f"{_exit(finding)} and was restarted {_times(finding.restarts)}, without cutting off a client"
         case ServiceCause.CRASHED:
-            clients = "1 client was" if finding.count == 1 else f"{finding.count} clients were"
-            return f"{_exit(finding)}, and {clients} cut off or refused"
+            # The finding counts only the first seconds after the exit. `describe_requests` has the whole harm.
+            return f"{_exit(finding)}, and clients were cut off or refused"
         case ServiceCause.RECOVERED_LATE:
             return f"the service recovered only after {duration}"
         case ServiceCause.EXITED:

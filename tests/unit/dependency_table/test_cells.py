@@ -13,6 +13,7 @@ from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
 from raftchaos.dependency_table import formats, text
 from raftchaos.dependency_table.cells import judge_cell
+from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.assertions import DefectiveWrites, WritesVerified
 from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, NoOpenConnection
 from raftchaos.experiments.reasons.explanation import AnyReason
@@ -40,7 +41,7 @@ BROKEN = database_report(Check(UNAVAILABLE), Check(UNAVAILABLE))
 
 
 def observation(result: ServiceResult, cause: ServiceCause, **facts: Any) -> ObservedService:
-    return _observed_service(ServiceFinding("service shop", result, cause, dependency="db", **facts))
+    return _observed_service(ServiceFinding("service shop", result, cause, dependency="db", **facts), RequestCounts())
 
 
 WELL = observation(ServiceResult.SURVIVED, ServiceCause.REQUESTS_WELL)

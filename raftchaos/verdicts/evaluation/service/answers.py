@@ -18,6 +18,7 @@ from math import exp
 from typing import Final, NamedTuple
 
 from raftchaos.cluster.state.damage import MAX_ROUTE_LENGTH, FailingRoute, route_checksum
+from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import OTHER_ROUTES, PROMPT_CALL_MS, LinkRole, RouteActivity
 from raftchaos.verdicts.evaluation.sequential_test import binomial_tail_bound
@@ -272,6 +273,22 @@ def is_repaired(defect: FailingRoute, seconds: Sequence[Second]) -> bool:
 
 
 # ---- Under the faults
+
+
+def count_requests(seconds: Sequence[Second], baseline: Sequence[Second], baselines: Baselines) -> RequestCounts:
+    """Count the requests for all routes that worked before. A refusal on an HTTP port stands for one request."""
+    all_seconds = (*baseline, *seconds)
+    http_routes = {route.route for second in all_seconds for route in second.activity.routes}
+    http_ports = {link.port for second in all_seconds for link in second.activity.links if link.is_http}
+    refused = sum(second.link(LinkRole.CLIENTS, port).refused for second in seconds for port in http_ports)
+    tallies_by_route = _tally_routes(seconds, baselines)
+    tallies = [tally for name in http_routes for tally in tallies_by_route.get(name, ())]
+    failed = sum(tally.failed for tally in tallies)
+    return RequestCounts(
+        total=sum(tally.total for tally in tallies) + refused,
+        failed=failed + refused,
+        late=sum(tally.bad for tally in tallies) - failed,
+    )
 
 
 def find_bad_answers(seconds: Sequence[Second], baselines: Baselines) -> Evidence | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from functools import reduce
 from typing import Final
 
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from raftchaos.cluster.state.damage import MAX_DAMAGED_INSTANCES, StoppedWork
 from raftchaos.cluster.state.evaluation import Evaluation, StoredAssertionResult
 from raftchaos.cluster.state.execution import ExecutionState
 from raftchaos.cluster.state.tasks import Task
+from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.assertions import AuditReadFailed, JobsNotDone, WritesVerified
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
@@ -46,7 +48,8 @@ def with_service_finding(
     finding = worst_finding(list(judgments))
     judgment = judgments[finding]
     damage = [instance_damage for series in all_series for instance_damage in series.damage()]
-    evaluation = replace(evaluation, damage=tuple(damage[:MAX_DAMAGED_INSTANCES]))
+    requests = _count_requests(task, next(series for series in all_series if series.probe.name == finding.probe))
+    evaluation = replace(evaluation, damage=tuple(damage[:MAX_DAMAGED_INSTANCES]), service_requests=requests)
     is_silent = finding.cause in _UNEXPLAINED_SILENCES or finding.result is ServiceResult.NOT_RECOVERED
     if is_silent and any(isinstance(defect, StoppedWork) for defect in judgment.damage):
         finding, evaluation = _with_waiting_jobs(finding, evaluation)
@@ -61,6 +64,12 @@ def with_service_finding(
             service_finding=replace(finding, result=ServiceResult.UNKNOWN, is_failure=False),
         )
     return replace(evaluation, service_finding=finding)
+
+
+def _count_requests(task: Task, series: ServiceSeries) -> RequestCounts:
+    """Return the requests to all instances, or the stored counts if a new leader has fewer records."""
+    requests = reduce(RequestCounts.plus, (judgment.requests for judgment in series.judgments()))
+    return max(requests, task.evaluation.service_requests, key=lambda counts: counts.total)
 
 
 def _with_waiting_jobs(finding: ServiceFinding, evaluation: Evaluation) -> tuple[ServiceFinding, Evaluation]:

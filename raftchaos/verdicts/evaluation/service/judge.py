@@ -25,6 +25,7 @@ from msgspec import structs
 from raftchaos.cluster.state.damage import Defect, StoppedWork
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.text import clip
+from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceCause, ServiceFinding, ServiceResult
 from raftchaos.probes.results.service_activity import LinkRole
 from raftchaos.verdicts.evaluation.service import answers, processes, work
@@ -96,6 +97,8 @@ class Judgment(NamedTuple):
     failed_at_ms: int = 0
     damage: tuple[Defect, ...] = ()
     """What the service still lacks, once its time to recover is over."""
+    requests: RequestCounts = RequestCounts()
+    """The requests since the first fault. They decide nothing."""
 
 
 def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations) -> Judgment:
@@ -159,7 +162,8 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     else:
         finding = to_finding(_describe_exposure(seconds, exposed, steps, baseline, expectations), None)
     failed_at_ms = 0 if failure_evidence is None else failure_evidence.at_ms
-    return Judgment(finding, objection, recovery.well_since_ms, failure, failed_at_ms, recovery.damage)
+    requests = answers.count_requests(exposed, baseline.seconds, baseline.routes)
+    return Judgment(finding, objection, recovery.well_since_ms, failure, failed_at_ms, recovery.damage, requests)
 
 
 def _finding(

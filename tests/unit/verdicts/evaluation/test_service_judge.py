@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from raftchaos.common import limits
 from raftchaos.common.concealment import MASK, Concealer
 from raftchaos.common.records.record import MAX_INT64, pack
+from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceFinding, ServiceResult
 from raftchaos.experiments.reasons.service import ServiceCause as Cause
 from raftchaos.probes.results.service_activity import LinkRole, ProcessEvent, ServiceActivity
@@ -666,6 +667,23 @@ def test_a_broken_service_gets_no_fault(service: ServiceActivity, cause: Cause) 
     objection = judge_service(records((service, 50)), [], Expectations("shop", "redis")).objection
     assert objection is not None
     assert objection.cause is cause
+
+
+@pytest.mark.parametrize(
+    ("is_http", "requests"), [(True, RequestCounts(total=264, failed=40, late=20)), (False, RequestCounts(254, 30, 20))]
+)
+def test_the_requests_of_all_routes_are_counted_not_only_those_at_an_exit(
+    is_http: bool, requests: RequestCounts
+) -> None:
+    clients = link(role=LinkRole.CLIENTS, port=80, attempts=2, is_http=is_http)
+    always_broken = page("GET /broken", good=0, server_errors=1)
+    before = activity(page(), page("GET /home"), always_broken, clients)
+    slow_home = page("GET /home", total_ms=6000, slowest_ms=3000)
+    failing = activity(page(good=0, server_errors=3), slow_home, always_broken, clients)
+    dead = activity(link(role=LinkRole.CLIENTS, port=80, attempts=5, refused=5), processes=0, ended=exited())
+    judgment = judge(Sample(before, switch(failing, 10, dead), before, fault_seconds=12, after_seconds=50))
+    assert judgment.finding.cause is Cause.CRASHED
+    assert judgment.requests == requests
 
 
 @pytest.mark.parametrize("cause", Cause)

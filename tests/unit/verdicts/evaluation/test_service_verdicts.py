@@ -114,6 +114,14 @@ def test_the_finding_decides_the_verdict_under_any_leader(
     assert outcome(driver.finish("t")) == (verdict, cause)
 
 
+def test_the_stored_counts_include_the_requests_that_fail_after_the_verdict_is_known() -> None:
+    driver = ObservedDriver(behaves(SHOP, CRASHING, FAILING_SHOP))
+    requests = driver.finish("t").evaluation.service_requests
+    routes = [route for sample in driver.samples for route in sample.sample.service_activity.routes]
+    assert requests.failed > 100
+    assert requests.failed == pytest.approx(sum(route.ended - route.good for route in routes), abs=4)
+
+
 def test_an_instance_beyond_the_limit_is_not_ignored() -> None:
     driver = ObservedDriver(behaves(SHOP, SHOP, SHOP))
     driver.pass_time(2)
