@@ -54,8 +54,9 @@ The probe sends nothing. It watches each instance on the target nodes, or each p
 through restarts. Once a second, it records:
 
 - **Answers** to plain HTTP/1 requests, by route: errors, delays and requests that hang. A route is the method and up
-  to four segments of the path. The query is dropped, and any segment but a plain word becomes `{id}`. Only a few
-  hundred common words are shown, such as `cart`. Any other could be a name, and is masked as in `al***`.
+  to four segments of the path, after a prefix such as `/api/v2`. The query is dropped. A segment is shown if it
+  consists of words from a list of about 2,000, as `repositories` and `getUserProfile` do. After `users` and similar
+  words, a shorter list applies. Any other word could be a name, and is masked as in `al***`. The rest becomes `{id}`.
 - **Processes** that start and end. Exit statuses are known if the peer shares the machine's PID namespace.
 - **Messages and connections** of each link, by their sizes alone, so TLS makes no difference.
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-_WORD_LIST: Final = """
+from raftchaos.probes.service.api_vocabulary import API_VOCABULARY
+
+_COMMON_WORD_LIST: Final = """
     about accept access account action activate activity add address admin alert alive all analytics answer api app
     application appointment approve archive article asset attachment audit auth author authorize availability avatar
     balance basket batch billing blog board book booking brand browse buy cache calendar call callback campaign cancel
@@ -29,15 +31,37 @@ _WORD_LIST: Final = """
     usage user validate value verify version video view visit vote wallet weather web webhook wishlist work worker
     workflow workspace write ws xml
 """
-_WORDS: Final = frozenset(_WORD_LIST.encode().split())
-_SEPARATOR: Final = re.compile(rb"[-_.]")
-_VERSION: Final = re.compile(rb"v[0-9]{1,2}")
+_COMMON_WORDS: Final = frozenset(_COMMON_WORD_LIST.encode().split())
+_ALL_WORDS: Final = _COMMON_WORDS.union(API_VOCABULARY.encode().split())
+_OWNER_LIST: Final = """
+    account author company customer employee member org organization people player profile repo team tenant u user
+"""
+_OWNERS: Final = frozenset(_OWNER_LIST.encode().split())
+"""A name is likely to follow these words, and it may be an English word. So only a common word is shown there."""
+_MAX_WORDS_OF_SEGMENT: Final = 4
+_WORD: Final = re.compile(rb"[A-Za-z][a-z]+")
+_JOINED_WORDS: Final = re.compile(rb"[._]?(?:[-_.]?[A-Za-z][a-z]++)+")
+"""Words in snake case, kebab case or camel case, as in `getUser`, `users.json` or `.well-known`."""
+_PLURAL_ENDINGS: Final = (
+    (re.compile(rb"(?:(?<=[^sy])|(?<=[aeo]y))s$"), b""),
+    (re.compile(rb"(?<=[sxh])es$"), b""),
+    (re.compile(rb"(?<=..)ies$"), b"y"),
+)
+NUMBERED_WORD: Final = rb"v[0-9]{1,2}(?:\.[0-9]|(?:alpha|beta)[0-9]?)?|oauth2"
+"""The pattern of the only fixed segments that have a digit."""
 
 
-def is_common_word(segment: bytes) -> bool:
-    """Return whether a segment is a version, or consists of words that many programs use, as `sign_in` does."""
-    return bool(_VERSION.fullmatch(segment)) or all(map(_is_listed, _SEPARATOR.split(segment.lower())))
+def is_fixed_segment(segment: bytes, previous_segment: bytes) -> bool:
+    """Return whether a segment of a path is a version, or consists only of known words, as `sign_in` does."""
+    if re.fullmatch(NUMBERED_WORD, segment):
+        return True
+    words = _WORD.findall(segment)
+    if not _JOINED_WORDS.fullmatch(segment) or len(words) > _MAX_WORDS_OF_SEGMENT:
+        return False
+    known_words = _COMMON_WORDS if _is_listed(previous_segment, _OWNERS) else _ALL_WORDS
+    return all(_is_listed(word, known_words) for word in words)
 
 
-def _is_listed(word: bytes) -> bool:
-    return not _WORDS.isdisjoint((word, word.removesuffix(b"s"), word.removesuffix(b"es")))
+def _is_listed(word: bytes, singulars: frozenset[bytes]) -> bool:
+    word = word.lower()
+    return word in singulars or any(ending.sub(singular, word) in singulars for ending, singular in _PLURAL_ENDINGS)

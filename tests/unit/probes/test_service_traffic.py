@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+import string
 import struct
 from ipaddress import ip_address
 
@@ -334,12 +336,38 @@ def test_a_new_address_that_a_fault_gives_out_is_the_dependencys(version: int) -
         (b"/files/alice.json", "/files/al********"),
         (b"/reset/kXwQpzRt", "/reset/{id}"),
         (b"/reset/abcdefghijklmnopqrstuvwxyz", "/reset/{id}"),
-        (b"/api/shop/Cart/items/add/7", "/api/shop/Cart/items/..."),
+        (b"/shop/Cart/items/add/7", "/shop/Cart/items/add/..."),
+        (b"/pulp/api/v3/repositories/file/file/", "/p***/api/v3/repositories/file/file"),
+        (b"/api/v1/repos/alice/17/branches/main", "/api/v1/repos/al***/{id}/branches/..."),
+        (b"/rpc/getUserProfile", "/rpc/getUserProfile"),
+        (b"/auth/request-password-reset", "/auth/request-password-reset"),
+        (b"/.well-known/openid-configuration", "/.well-known/openid-configuration"),
+        (b"/oauth2/v1beta1/token", "/oauth2/v1beta1/token"),
+        (b"/users/shadow/settings", "/users/sh****/settings"),
+        (b"/wiki/alice-and-the-secret", "/wiki/{id}"),
+        (b"/invite/correct-horse-battery-staple", "/invite/{id}"),
+        (b"/invite/v2secret", "/invite/{id}"),
+        (b"/keys/sk_live_token9", "/keys/{id}"),
         (b"/\xff\x1b[2J", "/{id}"),
     ],
 )
-def test_a_route_keeps_only_common_words(path: bytes, template: str) -> None:
+def test_a_route_keeps_only_known_words(path: bytes, template: str) -> None:
     assert RouteNames().name(b"GET", path) == f"GET {template}"
+
+
+def test_an_api_has_as_many_resources_below_its_prefix_as_a_root() -> None:
+    names = RouteNames()
+    words = "alerts backups carts devices events files groups hosts invoices jobs keys labels"
+    paths = [f"/api/v1/{word}" for word in words.split()]
+    assert [names.name(b"GET", path.encode()) for path in paths] == [f"GET {path}" for path in paths]
+
+
+def test_no_random_token_is_shown() -> None:
+    generator = random.Random(1)
+    for alphabet in (string.ascii_lowercase, string.ascii_letters, string.hexdigits, string.ascii_letters + "-_"):
+        for length in [*range(8, 41)] * 20:
+            token = "".join(generator.choices(alphabet, k=length))
+            assert token[:3] not in RouteNames().name(b"GET", f"/{token}".encode()).removeprefix("GET")
 
 
 def test_versions_of_an_api_are_different_routes() -> None:
