@@ -7,7 +7,6 @@ finding twice. The end of the report lists their titles, with whatever the scan 
 from __future__ import annotations
 
 import itertools
-import re
 import shlex
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -17,11 +16,10 @@ from raftchaos.cli.views.scan_text import one_line, wrap
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.reports.details import fix_code_lines, location_lines, trial_lines
 from raftchaos.scan.reports.excerpts import excerpt
-from raftchaos.scan.reports.findings import fix_text, replay_advice, status_label, variant_lines
+from raftchaos.scan.reports.findings import replay_advice, status_label, variant_lines
 from raftchaos.scan.results.finding_details import FindingDetails
 from raftchaos.scan.results.report import ReportedFinding
 
-_SENTENCE_BREAK: Final = re.compile(r"(?<=\.) ")
 _SEVERITY_STYLES: Final = {Severity.HIGH: "red", Severity.MEDIUM: "yellow", Severity.LOW: "cyan"}
 
 
@@ -83,7 +81,7 @@ class FindingsView:
         return [title, *(escape(line).rstrip() for line in body)]
 
     def _details(self, finding: ReportedFinding) -> FindingDetails:
-        return finding.details if self.verbose else excerpt(finding.details, finding.text)
+        return finding.details if self.verbose else excerpt(finding.details, finding.subjects)
 
     def _evidence_lines(self, finding: ReportedFinding, earlier: ReportedFinding | None, indent: str) -> list[str]:
         details = self._details(finding)
@@ -92,13 +90,11 @@ class FindingsView:
             lines += location_lines(details)
         if earlier is None or earlier.replay != finding.replay or not _has_trial(earlier):
             lines += trial_lines(details, is_excerpt=not self.verbose)
-        text = finding.text if earlier is None else _new_sentences(finding.text, earlier.text)
+        text = finding.text if earlier is None else _new_parts(finding.text_parts, earlier.text_parts)
         return [*wrap(text, indent, indent), *(indent + one_line(line) for line in lines)]
 
     def _fix_lines(self, finding: ReportedFinding, earlier: ReportedFinding | None, indent: str) -> list[str]:
-        text = self._fix_text(finding)
-        if earlier is not None:
-            text = _new_sentences(text, self._fix_text(earlier))
+        text = _new_parts(self._fix_parts(finding), () if earlier is None else self._fix_parts(earlier))
         lines = wrap(f"Fix: {text}", indent, indent) if text else []
         code = finding.details.fix_code
         if not self.verbose or not code or (earlier is not None and earlier.details.fix_code == code):
@@ -108,10 +104,11 @@ class FindingsView:
             return [*lines, f"{indent}The code under finding {first_number} fixes this too."]
         return [*lines, *(indent + line for line in (*fix_code_lines(finding.details), ""))]
 
-    def _fix_text(self, finding: ReportedFinding) -> str:
+    def _fix_parts(self, finding: ReportedFinding) -> list[str]:
+        note = finding.details.fix_code_note
         if finding.details.fix_code and not self.verbose:
-            return f"{finding.fix} `--verbose` and `--report` add tested code."
-        return fix_text(finding)
+            note = "`--verbose` and `--report` add tested code."
+        return [part for part in (*(finding.fix_parts or [finding.fix]), note) if part]
 
     def _replay_lines(self, finding: ReportedFinding, indent: str) -> list[str]:
         arguments = self._replay_arguments()
@@ -142,10 +139,9 @@ def _describe_change(finding: ReportedFinding, earlier: ReportedFinding) -> str 
     return None
 
 
-def _new_sentences(text: str, earlier_text: str) -> str:
-    """Return a text from the first sentence on that differs from its earlier version."""
-    earlier_sentences = set(_SENTENCE_BREAK.split(earlier_text))
-    return " ".join(itertools.dropwhile(earlier_sentences.__contains__, _SENTENCE_BREAK.split(text)))
+def _new_parts(parts: Sequence[str], earlier_parts: Sequence[str]) -> str:
+    """Return a text from the first of its parts on that its earlier version lacks."""
+    return " ".join(itertools.dropwhile(earlier_parts.__contains__, parts))
 
 
 def _has_trial(finding: ReportedFinding) -> bool:

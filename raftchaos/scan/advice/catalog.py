@@ -52,20 +52,20 @@ def _findings_with_stack(finding: Finding, findings: Sequence[Finding]) -> list[
 def _add_advice(finding: Finding, advice: Advice, *, has_stack: bool) -> Finding:
     problem = finding.description.problem
     assert problem is not None, "the problem has selected the advice"
-    fix = f"{finding.description.fix} {advice.other_texts.get(problem, advice.text)}"
+    fix_parts = [finding.description.fix, advice.other_texts.get(problem, advice.text)]
     tested_with = f"Tested with {advice.tested_with}."
     # A handshake does not tell a blocking Python client from its asynchronous version, which needs other code.
     code = advice.code if has_stack or advice not in ADVICE_BY_LANGUAGE["Python"] else ""
     if problem is Problem.TIMEOUT:
-        fix += f" {_HOW_TO_CHOOSE_TIMEOUT}"
+        fix_parts.append(_HOW_TO_CHOOSE_TIMEOUT)
     note = ""
     if code:
         note = f"{tested_with} {_HOW_TO_APPLY_EXAMPLE if advice.is_example else _HOW_TO_APPLY}"
         if problem is not Problem.TIMEOUT and Problem.TIMEOUT in advice.problems:
             note += f" The code also sets timeouts. {_HOW_TO_CHOOSE_TIMEOUT}"
     else:
-        fix += f" {tested_with}"
-    description = replace(finding.description, fix=fix)
+        fix_parts.append(tested_with)
+    description = replace(finding.description, fix=" ".join(fix_parts), fix_parts=tuple(fix_parts))
     return replace(
         finding, description=description, details=replace(finding.details, fix_code=code, fix_code_note=note)
     )

@@ -30,7 +30,7 @@ from raftchaos.scan.checks.framework.check import (
 )
 from raftchaos.scan.checks.framework.later_damage import LaterDamage, describe_damage
 from raftchaos.scan.history.deployments import DeploymentEvent, RestartHistory
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.profiles import JobCall, RequestProfile
 from raftchaos.scan.model.settings import ScanSettings
@@ -43,9 +43,9 @@ from raftchaos.scan.wording.sentences import paragraph, request_label
 
 _MAY_RESUME_LATER: Final = NotTested(
     "may_resume_later",
-    "the service used the data again, but not in a way that shows the work finished. If it waits for a lease to end, "
-    "shorten that, or raise `--timeout`",
+    "the service used the data again, but not in a way that shows the work finished",
     GapKind.UNTESTED,
+    remedy="If it waits for a lease to end, shorten that, or raise `--timeout`",
 )
 _STOP_DURING_WORK: Final = Restart(is_kill=False, job_state=JobState.RUNNING)
 """A graceful stop while a job is running.
@@ -129,7 +129,7 @@ def describe_restart(finding: Finding, dependency: Dependency) -> Description:
 
 
 RESTART_CHECK = Check(
-    name=after_response.RESTART_CHECK_NAME,
+    name=check_names.ACCEPTED_WORK_RESTART,
     summary="Confirmed data and accepted jobs survive a restart between two steps.",
     plan_after_response=plan_restarts,
     judge=later_damage.judge,

@@ -28,7 +28,7 @@ from raftchaos.scan.checks.framework.later_damage import LaterDamage, describe_d
 from raftchaos.scan.history.deviations import CallOrigin
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import JobCall, RequestProfile
@@ -47,9 +47,10 @@ _CALL_OF_REQUEST: Final = NotApplicable("call_of_request", "the check tests the 
 _NO_JOB: Final = NotApplicable("no_job", "the check tests the calls that the response does not wait for")
 TOO_RARE: Final = NotTested(
     "too_rare",
-    "the service repeats the call too rarely for a fault to meet it. That is normal for a job queue's own calls. To "
-    "test a poller of yours, shorten its interval, or raise `--timeout` above it",
+    "the service repeats the call too rarely for a fault to meet it",
     GapKind.UNTESTED,
+    remedy="That is normal for a job queue's own calls",
+    remark="To test a poller of yours, shorten its interval, or raise `--timeout` above it",
 )
 
 
@@ -91,7 +92,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 CHECK = Check(
-    name="background",
+    name=check_names.BACKGROUND,
     summary="After a fault, subscriptions, background calls and responses are as before.",
     plan=lambda profile, call, knowledge: [_CALL_OF_REQUEST],
     plan_background=plan_background,
@@ -134,7 +135,7 @@ def describe_long_outage(finding: Finding, dependency: Dependency) -> Descriptio
 
 
 LONG_OUTAGE_CHECK = Check(
-    name=after_response.LONG_OUTAGE_CHECK_NAME,
+    name=check_names.BACKGROUND_LONG_OUTAGE,
     summary="A job neither vanishes nor damages data if its dependency is down for long.",
     plan_after_response=plan_long_outage,
     judge=later_damage.judge,

@@ -31,7 +31,7 @@ from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Pla
 from raftchaos.scan.checks.framework.lasting_change import LastingChange, harm_of
 from raftchaos.scan.history.deviations import Deviations, WrongResponse
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.procedures import ProcedureName
@@ -46,7 +46,6 @@ from raftchaos.scan.results.scan_result import Dependency, Description, Finding,
 from raftchaos.scan.wording.sentences import describe_deviations, describe_outcome, request_label
 
 _STALE_CAUSE: Final = "stale"
-_NAME: Final = "cache"
 _NO_CALL_OF_CACHE: Final = NotApplicable("no_call_of_cache", "the call neither reads, updates nor fills a cache")
 NOT_A_CACHE: Final = NotApplicable("not_a_cache", "after a miss, the request does not restore the value from elsewhere")
 MAY_NEED_WRITES: Final = NotTested(
@@ -56,8 +55,9 @@ MAY_NEED_WRITES: Final = NotTested(
 )
 NOT_VISIBLE: Final = NotTested(
     "not_visible",
-    "no response shows this write. If it updates a cache, add a request that reads it, and write a `${unique}` value",
+    "no response shows this write",
     GapKind.NOTE,
+    remedy="If it updates a cache, add a request that reads it, and write a `${unique}` value",
 )
 _MAY_BE_COUNTER: Final = NotTested("may_be_counter", "the call does not show whether it updates a cache", GapKind.NOTE)
 _ONLY_WRITE: Final = NotTested(
@@ -136,7 +136,11 @@ def _plan_source(profile: RequestProfile, call: DistinctCall) -> Plan:
     else:
         for failure in faults.lasting_failures(profile, call):
             refill = replace(
-                failure, impact=Impact.SLOW, procedure=ProcedureName.REFILL, needs_outcome=True, only_for=_NAME
+                failure,
+                impact=Impact.SLOW,
+                procedure=ProcedureName.REFILL,
+                needs_outcome=True,
+                only_for=check_names.CACHE,
             )
             yield replace(refill, context=faults.forced_miss(profile, cache).faults)
 
@@ -149,7 +153,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     wrong = history.wrong_responses  # None if no responses could be compared.
     if trial.procedure is ProcedureName.REFILL and wrong != ():
         return _cached(history, "poisoned", wrong, knowledge) if wrong else NOT_COMPARABLE
-    if trial.procedure is ProcedureName.SEND and trial.only_for == _NAME:
+    if trial.procedure is ProcedureName.SEND and trial.only_for == check_names.CACHE:
         return _judge_forced_miss(history, profile, knowledge)
     is_confirmed = history.outcome.is_good and history.outcome.status != HTTPStatus.ACCEPTED
     if trial.procedure is ProcedureName.READ_BACK and is_confirmed and wrong != ():
@@ -235,7 +239,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 CHECK = Check(
-    name=_NAME,
+    name=check_names.CACHE,
     summary="A request does without its cache if that is down, and a failed call leaves no wrong value in it.",
     plan=plan,
     judge=judge,

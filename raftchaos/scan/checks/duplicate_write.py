@@ -34,7 +34,7 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.row_effects import has_indirect_changes, rows_show
 from raftchaos.scan.history.serializability.single_send import SingleSendRows
 from raftchaos.scan.history.writes import commit_points, is_job, is_outside_write, resource_of, surely_writes
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.names import has_verb
 from raftchaos.scan.model.procedures import ProcedureName
@@ -49,20 +49,23 @@ from raftchaos.scan.wording.sentences import call_label, format_times, paragraph
 
 MAY_BE_REPEATABLE: Final = NotTested(
     "may_be_repeatable",
-    "a call was sent again after a failure, and does not show whether it repeats a write. Let `--verify` check that",
+    "a call was sent again after a failure, and does not show whether it repeats a write",
     GapKind.UNTESTED,
     needs_verification=True,
+    remedy="Let `--verify` check that",
 )
 IDEMPOTENCE_UNKNOWN: Final = NotTested(
     "idempotence_unknown",
-    "the write does not show whether a repetition is harmless. Check your data with `--verify`",
+    "the write does not show whether a repetition is harmless",
     GapKind.UNTESTED,
     needs_verification=True,
+    remedy="Check your data with `--verify`",
 )
 RETRY_NOT_SEEN: Final = NotTested(
     "retry_not_seen",
-    "a job failed after a write to another service. Make sure that its retry does not repeat that",
+    "a job failed after a write to another service",
     GapKind.NOTE,
+    remedy="Make sure that its retry does not repeat that",
 )
 _IDEMPOTENT: Final = NotApplicable("idempotent", "a repetition of the write changes nothing")
 
@@ -201,7 +204,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             cause=f"{write.proxy}:{write.name}:resent",
             call=write,
             # The fix, an idempotency key, also prevents the duplicate after a lost reply. A message has no such key.
-            symptom_of=("transaction_conflict",) if write.is_message else ("transaction_conflict", CHECK.name),
+            symptom_of=(check_names.TRANSACTION_CONFLICT,)
+            if write.is_message
+            else (check_names.TRANSACTION_CONFLICT, CHECK.name),
             spans_dependencies=True,
         )
     return _duplicate_in_rows(comparison, rows, knowledge) or judgment
@@ -311,7 +316,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 CHECK = Check(
-    name="duplicate_write",
+    name=check_names.DUPLICATE_WRITE,
     summary="After a lost reply or another failure, a write does not take effect a second time.",
     plan=plan,
     judge=judge,

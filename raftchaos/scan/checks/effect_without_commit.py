@@ -21,7 +21,7 @@ from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.effects import Effects, names_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, commit_points, is_outside_write, surely_writes
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.model.protocols import traits_of
@@ -34,9 +34,9 @@ from raftchaos.scan.wording.sentences import call_label, request_label
 
 MAY_BE_HARMLESS: Final = NotTested(
     "may_be_harmless",
-    "a call to another dependency went out although nothing was committed, which is right for a query or a metric. "
-    "Make sure that it is one",
+    "a call to another dependency went out although nothing was committed, which is right for a query or a metric",
     GapKind.NOTE,
+    remedy="Make sure that it is one",
 )
 _MAY_BE_UNRELATED: Final = NotTested(
     "may_be_unrelated", "the writes of a batch job need not belong together", GapKind.NOTE
@@ -160,7 +160,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 CHECK = Check(
-    name="effect_without_commit",
+    name=check_names.EFFECT_WITHOUT_COMMIT,
     summary="A charge, a mail or a job does not go out without a record in the database.",
     plan=plan,
     judge=judge,

@@ -52,15 +52,16 @@ _ACCESS_REFUSALS: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 MAY_RECORD_FAILURE: Final = NotTested(
     "may_record_failure",
-    "the failed call caused an unusual write. Make sure that it only records the failure",
+    "the failed call caused an unusual write",
     GapKind.NOTE,
+    remedy="Make sure that it only records the failure",
 )
 MAY_FAIL_OPEN: Final = NotTested(
     "may_fail_open",
-    "a request that is normally refused succeeded, which is right for a rate limit or a fallback. Make sure that it "
-    "is one",
+    "a request that is normally refused succeeded, which is right for a rate limit or a fallback",
     GapKind.SUSPICIOUS,
     has_control=True,
+    remedy="Make sure that it is one",
 )
 _DECIDES_NOTHING: Final = NotApplicable("decides_nothing", "no write and no refusal depends on the call")
 

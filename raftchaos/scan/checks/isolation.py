@@ -36,9 +36,9 @@ NO_INDEPENDENT_REQUEST: Final = NotTested(
 )
 FAILED_ONLY_ONCE: Final = NotTested(
     "failed_only_once",
-    "other requests failed once, and the hanging ones timed out before that could be confirmed. "
-    "If the machine was busy, scan again",
+    "other requests failed once, and the hanging ones timed out before that could be confirmed",
     GapKind.SUSPICIOUS,
+    remedy="If the machine was busy, scan again",
 )
 _MAX_BYSTANDERS: Final = 6
 """The number of bystanders in one trial. More of them would be a load of their own."""

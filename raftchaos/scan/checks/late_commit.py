@@ -28,6 +28,7 @@ from raftchaos.scan.history.serializability.comparison import CopyComparison
 from raftchaos.scan.history.serializability.runs import Run
 from raftchaos.scan.history.totals import Measure, TotalEffect
 from raftchaos.scan.history.writes import is_job, resource_of
+from raftchaos.scan.model import check_names
 from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.planning import repetitions
@@ -37,8 +38,9 @@ from raftchaos.scan.wording.sentences import call_label, describe_outcome, parag
 
 NO_WORKER: Final = NotTested(
     "no_worker",
-    "a message goes out before a commit, but the scan saw no worker act on it. Let the command start the worker too",
+    "a message goes out before a commit, but the scan saw no worker act on it",
     GapKind.NOTE,
+    remedy="Let the command start the worker too",
 )
 
 
@@ -111,7 +113,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 CHECK = repetition_check(
-    name="late_commit",
+    name=check_names.LATE_COMMIT,
     summary="A job is done even if its worker is faster than the commit of its data.",
     planner=repetitions.late_commits,
     judge=judge,

@@ -18,7 +18,7 @@ from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Pla
 from raftchaos.scan.history.effect_comparison import EffectComparison
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, NOT_A_WRITE, surely_writes
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
@@ -31,8 +31,9 @@ from raftchaos.scan.wording.sentences import describe_outcome, request_label
 
 MAY_BE_FOLLOW_UP: Final = NotTested(
     "may_be_follow_up",
-    "a write followed the failure of the request, which is right for a counter or a cleanup. Make sure that it is one",
+    "a write followed the failure of the request, which is right for a counter or a cleanup",
     GapKind.NOTE,
+    remedy="Make sure that it is one",
 )
 
 
@@ -102,7 +103,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 CHECK = Check(
-    name="late_write",
+    name=check_names.LATE_WRITE,
     summary="A write is not sent after its request has failed.",
     plan=plan,
     judge=judge,

@@ -24,7 +24,7 @@ from raftchaos.scan.checks.framework.lasting_change import LastingChange
 from raftchaos.scan.history.effects import count_calls, has_abandoned_transaction, names_of
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.procedures import ProcedureName
@@ -51,8 +51,9 @@ TOO_FEW_FAILURES: Final = NotTested(
 )
 NOT_USED_AGAIN: Final = NotTested(
     "not_used_again",
-    "a transaction was not ended, and no later request used its connection. Make sure that the service closes it",
+    "a transaction was not ended, and no later request used its connection",
     GapKind.NOTE,
+    remedy="Make sure that the service closes it",
 )
 _NO_TRANSACTION: Final = NotApplicable("no_transaction", "the call is not part of an SQL transaction")
 
@@ -210,6 +211,6 @@ TRANSACTION_CHECK = Check(
     judge=judge_transaction,
     describe=describe_transaction,
     needs_exploration=False,
-    explains=("partial_write", "recovery"),
+    explains=(check_names.PARTIAL_WRITE, check_names.RECOVERY),
     needs_service=True,
 )

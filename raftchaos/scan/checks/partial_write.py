@@ -27,7 +27,7 @@ from raftchaos.scan.history.effects import Effects, count_calls, left_behind, na
 from raftchaos.scan.history.essential_writes import is_live_notification
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes, surely_writes
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, call_key
@@ -40,8 +40,9 @@ from raftchaos.scan.wording.sentences import call_label, describe_outcome, reque
 
 MAY_BE_INTENDED: Final = NotTested(
     "may_be_intended",
-    "only some of the request's writes were stored, which may be intended. Check your data with `--verify`",
+    "only some of the request's writes were stored, which may be intended",
     GapKind.NOTE,
+    remedy="Check your data with `--verify`",
 )
 _SINGLE_WRITE: Final = NotApplicable("single_write", "the request makes only one write")
 
@@ -220,7 +221,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 CHECK = Check(
-    name="partial_write",
+    name=check_names.PARTIAL_WRITE,
     summary="The writes of a transaction all become permanent, or none of them does. EXEC keeps its WATCH.",
     plan=plan,
     judge=judge,

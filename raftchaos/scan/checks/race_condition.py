@@ -45,6 +45,7 @@ from raftchaos.scan.history.serializability.baselines import Baseline, PairBasel
 from raftchaos.scan.history.serializability.comparison import Comparison, CopyComparison, PairComparison
 from raftchaos.scan.history.serializability.runs import Run
 from raftchaos.scan.history.writes import is_lasting_write, resource_of
+from raftchaos.scan.model import check_names
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.names import method_of
 from raftchaos.scan.model.profiles import RequestProfile
@@ -54,25 +55,28 @@ from raftchaos.scan.results.scan_result import Dependency, Description, Finding
 
 BOTH_SUCCEEDED: Final = NotTested(
     "both_succeeded",
-    "two requests at once both made a change, although the second is refused in sequence. That is harmless for a "
-    "mere change of state, but not for a voucher or a seat. Lock the row if it matters",
+    "two requests at once both made a change, although the second is refused in sequence",
     GapKind.SUSPICIOUS,
+    remedy="That is harmless for a mere change of state, but not for a voucher or a seat",
+    remark="Lock the row if it matters",
 )
 CONNECTION_CLOSED: Final = NotTested(
     "connection_closed",
-    "in a race, the service closed a connection without a response. Look for a crash in its log",
+    "in a race, the service closed a connection without a response",
     GapKind.SUSPICIOUS,
+    remedy="Look for a crash in its log",
 )
 STORED_NOTHING: Final = NotTested(
     "stored_nothing",
-    "beside another request, this one got its usual status but stored nothing. Check that its response says so",
+    "beside another request, this one got its usual status but stored nothing",
     GapKind.SUSPICIOUS,
+    remedy="Check that its response says so",
 )
 ERROR_DID_NOT_RECUR: Final = NotTested(
     "error_did_not_recur",
-    "one of the two requests got a server error without any fault, but not when they were sent again. Look at the "
-    "service's log",
+    "one of the two requests got a server error without any fault, but not when they were sent again",
     GapKind.SUSPICIOUS,
+    remedy="Look at the service's log",
 )
 _ONLY_CONTROL: Final = NotApplicable("only_control", "the requests were sent in sequence")
 _FIXED_ORDER: Final = NotApplicable("fixed_order", "the later step is refused or stores nothing if it comes first")
@@ -265,14 +269,14 @@ def _hides_lost_write(race: Run, sender: int, knowledge: Knowledge) -> bool:
 
 
 CHECK = repetition_check(
-    name="race_condition",
+    name=check_names.RACE_CONDITION,
     summary="Two copies of a request at once, as after a double click, have the effect of one, or of two in sequence.",
     planner=repetitions.races,
     judge=judge_copies,
     describe=_describe,
 )
 PAIR_CHECK = Check(
-    name=pairs.CHECK_NAME,
+    name=check_names.RACE_CONDITION_PAIR,
     summary="Two different requests of a flow at once, of one user or of two, have the effect of one serial order.",
     plan=pairs.plan,
     judge=judge_pair,

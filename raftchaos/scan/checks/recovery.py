@@ -31,7 +31,7 @@ from raftchaos.scan.checks.framework.lasting_change import (
 from raftchaos.scan.history.deviations import CallOrigin, Deviations, WrongResponse
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
@@ -50,8 +50,9 @@ _GRACE_MARGIN_SECONDS: Final = 0.5
 """The time that is added to that wait. Factor and margin allow for a backoff that has jitter, or that grows."""
 _NOT_CALLED_AGAIN: Final = NotTested(
     "not_called_again",
-    "the request succeeded after the fault, but without calling the dependency. Raise `--timeout`",
+    "the request succeeded after the fault, but without calling the dependency",
     GapKind.UNTESTED,
+    remedy="Raise `--timeout`",
 )
 STILL_RECONNECTING: Final = NotTested(
     "still_reconnecting",
@@ -198,7 +199,7 @@ def _fix(evidence: LastingChange, dependency: str) -> str:
 
 
 CHECK = Check(
-    name="recovery",
+    name=check_names.RECOVERY,
     summary="Once a fault has ended, the service works again.",
     plan=plan,
     judge=judge,

@@ -23,7 +23,7 @@ from raftchaos.scan.history.serializability.comparison import CopyComparison
 from raftchaos.scan.history.serializability.counts import usual_count
 from raftchaos.scan.history.totals import Measure, Quantity
 from raftchaos.scan.history.writes import is_job
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.planning import repetitions
@@ -33,19 +33,21 @@ from raftchaos.scan.wording.sentences import describe_outcome, paragraph, reques
 
 SECOND_DELIVERY_FAILED: Final = NotTested(
     "second_delivery_failed",
-    "a second delivery got a server error or no response. Look at the service's log",
+    "a second delivery got a server error or no response",
     GapKind.SUSPICIOUS,
+    remedy="Look at the service's log",
 )
 _SOMETIMES_APPLIED_TWICE: Final = NotTested(
     "sometimes_applied_twice",
-    "a second delivery repeated a write in some runs, but not in others. Make sure that the service always recognizes "
-    "its ID",
+    "a second delivery repeated a write in some runs, but not in others",
     GapKind.SUSPICIOUS,
+    remedy="Make sure that the service always recognizes its ID",
 )
 _SECOND_DELIVERY_REFUSED: Final = NotTested(
     "second_delivery_refused",
-    "every second delivery gets a server error, so its sender will keep trying. Make sure that this is intended",
+    "every second delivery gets a server error, so its sender will keep trying",
     GapKind.NOTE,
+    remedy="Make sure that this is intended",
 )
 
 
@@ -111,7 +113,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 CHECK = repetition_check(
-    name="redelivery",
+    name=check_names.REDELIVERY,
     summary="A request with an idempotency key or a webhook's ID takes effect only once.",
     planner=repetitions.redeliveries,
     judge=judge,

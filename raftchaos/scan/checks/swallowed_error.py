@@ -60,7 +60,7 @@ from raftchaos.scan.history.writes import (
     resource_of,
     stored_writes,
 )
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.names import has_verb
 from raftchaos.scan.model.outcomes import Outcome
@@ -77,26 +77,29 @@ from raftchaos.scan.wording.workers import queue_label
 
 MAY_BE_BEST_EFFORT: Final = NotTested(
     "may_be_best_effort",
-    "the failure of the call was ignored, which is right for a cache, a log or a query. Make sure that it is one",
+    "the failure of the call was ignored, which is right for a cache, a log or a query",
     GapKind.NOTE,
+    remedy="Make sure that it is one",
 )
 _MAY_REPORT_ERROR: Final = NotTested(
     "may_report_error",
-    "a write was lost, and the response was a success with other content. Make sure that it reports the error or, if "
-    "its sender reads only the status, name the request with `--webhook`",
+    "a write was lost, and the response was a success with other content",
     GapKind.SUSPICIOUS,
     has_control=True,
+    remedy="Make sure that it reports the error or, if its sender reads only the status, name the request with "
+    "`--webhook`",
 )
 MAY_BE_SHOWN_LATER: Final = NotTested(
     "may_be_shown_later",
-    "the work after the response failed, and no call recorded that. Make sure that a later response shows the failure",
+    "the work after the response failed, and no call recorded that",
     GapKind.NOTE,
+    remedy="Make sure that a later response shows the failure",
 )
 MAY_BE_QUEUED_AGAIN: Final = NotTested(
     "may_be_queued_again",
-    "a job failed, and its worker then ran a script in Redis, which may have scheduled another attempt. Make sure that "
-    "the queue retries the job",
+    "a job failed, and its worker then ran a script in Redis, which may have scheduled another attempt",
     GapKind.NOTE,
+    remedy="Make sure that the queue retries the job",
 )
 _NO_FAILED_WRITE: Final = NotApplicable("no_failed_write", "the trial does not reject a write of a job")
 
@@ -172,7 +175,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return Weakness(harms.SIDE_EFFECT_WRONG, evidence, f"{profile.name} skips {writes[0].name}", grace_seconds)
     is_only_mail = all(write.is_message and not is_job(write) for write in writes)
     harm = harms.SIDE_EFFECT_WRONG if is_only_mail else harms.DATA_LOST
-    stopped_work = ("recovery",) if history.recovery.deviations.lacks(CallOrigin.LATER_WORK) else ()
+    stopped_work = (check_names.RECOVERY,) if history.recovery.deviations.lacks(CallOrigin.LATER_WORK) else ()
     rows = knowledge.rows_of_send(history).evidence(writes)
     damage = Damage(flaws=_flaws_of(history, loss, writes))
     return Weakness(harm, evidence, profile.name, grace_seconds, symptom_of=stopped_work, damage=damage, rows=rows)
@@ -368,6 +371,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     failure = f"When {call_label(finding)} failed at {name}" if site.call else f"When {name} was unavailable"
     return Description(
         title=f"{title}: {site.request}",
+        generic_title=title,
         text=f"{failure}, {request_label(site.request)} still {describe_outcome(evidence.outcome)}, but {result}.",
         fix=fix,
         problem=problem,
@@ -384,7 +388,7 @@ def _reaction_to_error(evidence: EffectMissing) -> str:
 
 
 CHECK = Check(
-    name="swallowed_error",
+    name=check_names.SWALLOWED_ERROR,
     summary="A request does not report success if the writes, the mails or the jobs that it stands for are lost.",
     plan=plan,
     judge=judge,

@@ -34,7 +34,7 @@ from raftchaos.scan.history.faulted_calls import ignored_conflict
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.serializability.anomalies import AnomalyKind, certain, doubted
 from raftchaos.scan.history.serializability.comparison import CopyComparison
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import GapKind, NotTested
 from raftchaos.scan.model.profiles import call_key
 from raftchaos.scan.planning import repetitions
@@ -44,9 +44,10 @@ from raftchaos.scan.wording.sentences import call_label, paragraph, request_labe
 
 MAY_REPORT_CONFLICT: Final = NotTested(
     "may_report_conflict",
-    "a deadlock lost a write, and the response was a success with other content. Make sure that it reports the loss",
+    "a deadlock lost a write, and the response was a success with other content",
     GapKind.SUSPICIOUS,
-    symptom_of="swallowed_error",
+    symptom_of=check_names.SWALLOWED_ERROR,
+    remedy="Make sure that it reports the loss",
 )
 
 
@@ -74,7 +75,7 @@ def judge(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
         write = ignored_conflict(history)
         flaws = () if write is None else (Flaw(FlawKind.IGNORED_DEADLOCK, write, is_observed=True),)
         damage = structs.replace(weakness.damage, flaws=flaws)
-        return replace(weakness, symptom_of=("swallowed_error", "partial_write"), damage=damage)
+        return replace(weakness, symptom_of=(check_names.SWALLOWED_ERROR, check_names.PARTIAL_WRITE), damage=damage)
     single_keys = {call_key(call) for call in profile.last_calls if not call.in_transaction}
     unprotected = [
         write
@@ -119,8 +120,10 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
                 "error fail the request, or run the whole transaction again."
             )
             problem = None
+    title = f"A transaction conflict {harm}"
     return Description(
-        title=f"A transaction conflict {harm}: {request}",
+        title=f"{title}: {request}",
+        generic_title=title,
         text=paragraph(
             f"When {dependency.name} aborted the transaction at {call_label(finding)}, as after a deadlock, "
             f"{request} still succeeded.",
@@ -133,7 +136,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 CHECK = repetition_check(
-    name="transaction_conflict",
+    name=check_names.TRANSACTION_CONFLICT,
     summary="A request that succeeds after a deadlock or a serialization failure has the effect of a single run.",
     planner=repetitions.conflicts,
     judge=judge,

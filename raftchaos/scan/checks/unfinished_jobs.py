@@ -59,8 +59,9 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
     if history.worker is WorkerState.STALLED and history.not_done <= history.done_later:
         return NotTested(
             "worker_stalled",
-            "the worker stalled, and only a new one did its jobs. Fix the stall first",
+            "the worker stalled, and only a new one did its jobs",
             GapKind.UNTESTED,
+            remedy="Fix the stall first",
         )
     return Weakness(harms.DATA_LOST, history, _CAUSES[history.trial.fault]) if history.not_done else None
 

@@ -53,7 +53,7 @@ from raftchaos.scan.history.serializability.baselines import MAX_LEASE_SECONDS
 from raftchaos.scan.history.serializability.comparison import CopyComparison
 from raftchaos.scan.history.totals import Measure, TotalEffect
 from raftchaos.scan.history.writes import resource_of
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.names import has_verb
 from raftchaos.scan.model.profiles import call_key
@@ -68,13 +68,15 @@ _ERASING_COMMANDS: Final = ("DROP", "TRUNCATE", "FLUSH")
 NOT_RETRIED: Final = NotApplicable("not_retried", "the request succeeded despite the fault, so no client retries it")
 MAY_BE_LEASE: Final = NotTested(
     "may_be_lease",
-    "retries were refused after a failure, but what blocks them seems to expire. Make sure that it does",
+    "retries were refused after a failure, but what blocks them seems to expire",
     GapKind.NOTE,
+    remedy="Make sure that it does",
 )
 STILL_PENDING: Final = NotTested(
     "still_pending",
-    "a retry got 202, and its work was left for later. Make sure that something completes it",
+    "a retry got 202, and its work was left for later",
     GapKind.NOTE,
+    remedy="Make sure that something completes it",
 )
 NOT_RECOVERED: Final = NotTested(
     "not_recovered", "the retries failed, but so did new requests, as while a circuit breaker is open", GapKind.UNTESTED
@@ -85,7 +87,10 @@ RETRY_REJECTED: Final = NotTested(
     GapKind.UNTESTED,
 )
 RESETS_DATA: Final = NotTested(
-    "resets_data", "the service erases or adds data when it starts. Prepare the data before the scan", GapKind.UNTESTED
+    "resets_data",
+    "the service erases or adds data when it starts",
+    GapKind.UNTESTED,
+    remedy="Prepare the data before the scan",
 )
 
 
@@ -114,7 +119,9 @@ def judge_retry(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
             weakness = replace(weakness, call=None)
         flaws = _early_commit(comparison, knowledge) if weakness.damage.tables else ()
         damage = structs.replace(weakness.damage, flaws=flaws)
-        return replace(weakness, cause=f"{weakness.cause}:unfinished", symptom_of=("partial_write",), damage=damage)
+        return replace(
+            weakness, cause=f"{weakness.cause}:unfinished", symptom_of=(check_names.PARTIAL_WRITE,), damage=damage
+        )
 
     duplicates = doubted(comparison.duplicates(), lambda quantity: is_expected_again(quantity, comparison))
     unbalanced = comparison.unbalanced()
@@ -125,14 +132,14 @@ def judge_retry(comparison: CopyComparison, knowledge: Knowledge) -> Judgment:
         weakness = weakness_of_uneven_work(comparison, unbalanced)
     elif certain(other_values):
         weakness = weakness_of(comparison, other_values, harms.WORK_UNEVEN)
-        return replace(weakness, cause=f"{weakness.cause}:different", symptom_of=("partial_write",))
+        return replace(weakness, cause=f"{weakness.cause}:different", symptom_of=(check_names.PARTIAL_WRITE,))
     else:
         return note_on(comparison, [*missing, *duplicates, *unbalanced, *other_values])
     is_outside = all(anomaly.quantity.is_outside for anomaly in certain([*duplicates, *unbalanced]))
     if is_outside:
-        causes = ("effect_without_commit", "duplicate_write", "late_write")
+        causes = (check_names.EFFECT_WITHOUT_COMMIT, check_names.DUPLICATE_WRITE, check_names.LATE_WRITE)
         return replace(weakness, cause=f"{weakness.cause}:resent", symptom_of=causes)
-    return replace(weakness, cause=f"{weakness.cause}:repeated", symptom_of=("partial_write",))
+    return replace(weakness, cause=f"{weakness.cause}:repeated", symptom_of=(check_names.PARTIAL_WRITE,))
 
 
 def _early_commit(comparison: CopyComparison, knowledge: Knowledge) -> tuple[Flaw, ...]:
@@ -243,8 +250,10 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     if problem is Problem.SINGLE_TRANSACTION and dependency.protocol == CallProtocol.SQLITE:
         fix += ' Begin it with `BEGIN IMMEDIATE`, or two requests at once may cause "database is locked".'
         problem = Problem.IMMEDIATE_TRANSACTION
+    title = f"{'A retry after a crash' if is_crash else 'A retry'} {harm}"
     return Description(
-        title=f"{'A retry after a crash' if is_crash else 'A retry'} {harm}: {request}",
+        title=f"{title}: {request}",
+        generic_title=title,
         text=paragraph(interruption, reaction, describe_anomalies(evidence.anomalies)),
         fix=fix,
         problem=problem,
@@ -254,14 +263,14 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 CHECK = repetition_check(
-    name="unsafe_retry",
+    name=check_names.UNSAFE_RETRY,
     summary="A failed request and the retry of its client have the effect of one request, or of two in sequence.",
     planner=repetitions.retries,
     judge=judge_retry,
     describe=describe,
 )
 CRASH_CHECK = repetition_check(
-    name="unsafe_retry.crash",
+    name=check_names.UNSAFE_RETRY_CRASH,
     summary="A request that a crash interrupts and its retry have the effect of one request, or of two in sequence.",
     planner=repetitions.crashes,
     judge=judge_crash,

@@ -112,7 +112,7 @@ class Coverage:
             return next(iter(conclusion.suspicions.values()))
         if isinstance(reason, NotTested) and is_suspicion(reason):
             # The suspicion has been cleared, or a finding explains it.
-            return NotTested(reason.code, reason.explanation, GapKind.NOTE)
+            return NotTested(reason.code, reason.explanation, GapKind.NOTE, remedy=reason.remedy, remark=reason.remark)
         return reason
 
     # ---- Cases
@@ -252,7 +252,7 @@ def _needs_verification(gap: Gap | NotTested) -> bool:
 
 
 def _site_gap(gap: Gap | NotTested) -> SiteGap:
-    return SiteGap(gap) if isinstance(gap, Gap) else SiteGap(gap.code, gap.explanation, gap.needs_verification)
+    return SiteGap(gap) if isinstance(gap, Gap) else SiteGap(gap.code, gap.text, gap.needs_verification, gap.parts)
 
 
 def _trial_ids(trials: Iterable[AnyTrial]) -> set[str]:
@@ -262,4 +262,6 @@ def _trial_ids(trials: Iterable[AnyTrial]) -> set[str]:
 def _reason_fields(exemption: Exemption) -> dict[str, Any]:
     if isinstance(exemption, Gap):
         return {"reason": exemption}
-    return {"reason": exemption.code, "explanation": exemption.explanation}
+    if isinstance(exemption, NotApplicable):
+        return {"reason": exemption.code, "explanation": exemption.explanation}
+    return {"reason": exemption.code, "explanation": exemption.text, "explanation_parts": exemption.parts}

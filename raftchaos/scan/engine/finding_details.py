@@ -226,4 +226,13 @@ class DetailCollector:
         return tuple(replace(line, text=self._redactor.source_line(line.text)) for line in readable)
 
     def _without_secrets(self, events: Sequence[TimelineEvent]) -> tuple[TimelineEvent, ...]:
-        return tuple(replace(event, text=self._redactor.known_secrets(event.text)) for event in events)
+        redact = self._redactor.known_secrets
+        return tuple(
+            replace(
+                event,
+                text=redact(event.text),
+                call=event.call and redact(event.call),
+                subject=event.subject and redact(event.subject),
+            )
+            for event in events
+        )

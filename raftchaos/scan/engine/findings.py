@@ -77,7 +77,8 @@ def _suspicious_reason(conclusion: Conclusion, reason: NotTested) -> Suspicion:
         check=conclusion.check.name,
         site=conclusion.trial.site,
         subject=_subject_of(conclusion.trial),
-        explanation=reason.explanation,
+        explanation=reason.text,
+        explanation_parts=reason.parts,
     )
 
 

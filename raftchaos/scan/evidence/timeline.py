@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.reports.text import count_of
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.model.names import subject_of_call
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.procedures import SendPattern
 from raftchaos.scan.model.profiles import RequestProfile, call_key
@@ -164,11 +165,14 @@ def call_event(call: Call, sent_at: float) -> TimelineEvent:
             fault = "late reply"
         if call.protocol is CallProtocol.SQLITE and call.outcome is CallOutcome.ERROR:
             fault = "disk full"
-    text = call.statement or call.name
+    statement = call.statement or call.name
+    text = statement
     if result := call.status or (None if fault else _CALL_RESULTS.get(call.outcome)):
         text += f" -> {result}"
     offset_ms = max(0, round(1000 * (call.started_at - sent_at)))
-    return TimelineEvent(offset_ms, call.proxy, text, fault, kind=_event_kind(call))
+    return TimelineEvent(
+        offset_ms, call.proxy, text, fault, kind=_event_kind(call), call=statement, subject=subject_of_call(call.name)
+    )
 
 
 def _event_kind(call: Call) -> EventKind:

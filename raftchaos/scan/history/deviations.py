@@ -13,8 +13,9 @@ from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 NO_INVARIANT: Final = NotApplicable("no_invariant", "the scan has no `--verify`")
 ALREADY_BROKEN: Final = NotTested(
     "already_broken",
-    "`--verify` was already failing. Fix its finding, restore the data, and scan again",
+    "`--verify` was already failing",
     GapKind.UNTESTED,
+    remedy="Fix its finding, restore the data, and scan again",
 )
 _NOT_VERIFIED: Final = NotTested(
     "not_verified", "`--verify` timed out, was refused, or could not be run", GapKind.UNTESTED

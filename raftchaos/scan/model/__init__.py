@@ -1,6 +1,7 @@
 """The terms that all other parts of the scan use. Nothing here performs I/O.
 
 - `trials` defines a trial of a request, and `cases` the unit of coverage, with the reasons for leaving one untested.
+- `check_names` has the names by which other modules refer to a check.
 - `procedures` names the ways to run a trial, and declares the traits of each.
 - `profiles` attributes calls to requests, which gives the profile of each. `transactions` groups calls.
 - `outcomes` has the ways in which a request ends, and `content` compares responses.

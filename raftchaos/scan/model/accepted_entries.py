@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftchaos.common.schema.api_body import ApiObject
+from raftchaos.scan.model import check_names
 
 
 class AcceptedFinding(ApiObject, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -27,7 +28,7 @@ class AcceptedFinding(ApiObject, frozen=True, omit_defaults=True, forbid_unknown
     """The replay ID of the finding, by which a later scan tells whether it has run the same trial."""
 
 
-_NAMES_CALL: Final = "duplicate_write:"
+_NAMES_CALL: Final = f"{check_names.DUPLICATE_WRITE}:"
 """Such a fingerprint names a call to a dependency, which may have the same method and path as a request."""
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from enum import StrEnum
 from typing import Final, Protocol
 
@@ -253,16 +253,29 @@ None is accepted. They belong to no request, so an entry would accept any later 
 """
 
 
+class Explanation(Record, frozen=True, omit_defaults=True):
+    """Why something was not tested. No part ends with a full stop, and backticks enclose code."""
+
+    cause: Text
+    """A clause that begins in lower case."""
+    remedy: Text | None = None
+    """A sentence that says what to do."""
+    remark: Text | None = None
+    """Further sentences, which the ending of a scan leaves out."""
+
+    @property
+    def text(self) -> str:
+        """All parts, as a report lists them."""
+        return ". ".join(filter(None, (self.cause, self.remedy, self.remark)))
+
+
 @dataclass(frozen=True)
 class NotTested:
     """A check's own reason why it cannot decide a case, for example because it would have to guess."""
 
     code: str
     explanation: str
-    """A clause that begins in lower case, followed by the remedy if there is one. Backticks enclose code.
-
-    The ending of a scan shows only the clause and the sentence after it, so that sentence should say what to do.
-    """
+    """The cause, as a clause that begins in lower case. No text ends with a full stop, and backticks enclose code."""
     kind: GapKind = GapKind.UNTESTED
     needs_verification: bool = False
     """Whether no trace shows what a write has stored. A pass then needs `--verify`, wherever that write is."""
@@ -272,6 +285,21 @@ class NotTested:
     """Whether this suspicion is cleared if a send without faults has the same status, and lacks the same writes."""
     symptom_of: str | None = None
     """The check that examines this suspicion further. Its result for the same request and dependency replaces it."""
+    _: KW_ONLY
+    remedy: str | None = None
+    """A sentence that says what to do. The ending of a scan shows it as the next step."""
+    remark: str | None = None
+    """Further sentences, which the ending of a scan leaves out."""
+
+    @property
+    def parts(self) -> Explanation | None:
+        """The cause, the remedy and the remark, or None if there is only a cause."""
+        return Explanation(self.explanation, self.remedy, self.remark) if self.remedy or self.remark else None
+
+    @property
+    def text(self) -> str:
+        """The cause, the remedy and the remark as one text."""
+        return self.explanation if self.parts is None else self.parts.text
 
 
 @dataclass(frozen=True)
@@ -315,6 +343,8 @@ class Case(Record, frozen=True, omit_defaults=True):
     """The check's wording of that reason. It is empty for a `Gap`."""
     gap_kind: GapKind = GapKind.UNTESTED
     """The kind of that reason, if the case was not tested."""
+    explanation_parts: Explanation | None = None
+    """The `explanation` in its parts, or None if it has only one."""
 
 
 class AnyTrial(Protocol):

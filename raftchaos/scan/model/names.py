@@ -18,6 +18,11 @@ def object_of(name: str) -> str:
     return name.partition(" ")[2]
 
 
+def subject_of_call(name: str) -> str:
+    """Return the table or the path in a name or, if it has neither, its command."""
+    return object_of(name) or name
+
+
 def has_verb(name: str, verbs: str | tuple[str, ...]) -> bool:
     """Return whether a name begins with an upper-case verb, or one of several. "EVAL" thus also matches `evalsha`."""
     return name.upper().startswith(verbs)

@@ -14,6 +14,7 @@ from typing import Final
 from raftchaos.proxy.results.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.scan.history.later_state import is_essential
 from raftchaos.scan.history.writes import is_job
+from raftchaos.scan.model import check_names
 from raftchaos.scan.model.cases import Site
 from raftchaos.scan.model.names import method_of
 from raftchaos.scan.model.procedures import ProcedureName
@@ -24,8 +25,6 @@ from raftchaos.scan.model.trials import Impact, JobState, Restart, Trial
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 
-RESTART_CHECK_NAME: Final = "accepted_work.restart"
-LONG_OUTAGE_CHECK_NAME: Final = "background.long_outage"
 _RESTARTS: Final = (
     Restart(is_kill=False),
     Restart(is_kill=True, job_state=JobState.RUNNING),
@@ -127,7 +126,12 @@ def restarts(profile: RequestProfile, job: JobCall | None, knowledge: Knowledge)
         job_states.add(JobState.QUEUED)
     dependency = "" if job is None else job.example.proxy
     trial = Trial(
-        profile.name, dependency, (), Impact.SLOW, procedure=ProcedureName.RESTART, only_for=RESTART_CHECK_NAME
+        profile.name,
+        dependency,
+        (),
+        Impact.SLOW,
+        procedure=ProcedureName.RESTART,
+        only_for=check_names.ACCEPTED_WORK_RESTART,
     )
     return [replace(trial, restart=restart) for restart in _RESTARTS if restart.job_state in job_states]
 
@@ -139,7 +143,7 @@ def long_outage(profile: RequestProfile, job: JobCall) -> Trial:
         trial,
         impact=Impact.SLOW,
         procedure=ProcedureName.LONG_OUTAGE,
-        only_for=LONG_OUTAGE_CHECK_NAME,
+        only_for=check_names.BACKGROUND_LONG_OUTAGE,
     )
 
 

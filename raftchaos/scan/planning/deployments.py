@@ -38,8 +38,9 @@ Even a JVM on a busy machine exits within this time, unless it waits for its req
 
 _REQUIRED_BUT_NOT_PROBED: Final = NotTested(
     "required_but_not_probed",
-    "the health check does not call this required dependency. That is right for liveness, but rarely for readiness",
+    "the health check does not call this required dependency",
     GapKind.NOTE,
+    remedy="That is right for liveness, but rarely for readiness",
 )
 _NOT_PROBED: Final = NotApplicable("not_probed", "the endpoint does not call the dependency")
 _PARTLY_NEEDED: Final = NotTested(

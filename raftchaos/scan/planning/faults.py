@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos.proxy.results.calls import AMQP_PUBLISH_CALL, CallKind, CallProtocol
+from raftchaos.scan.model import check_names
 from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, Occurrence, RequestProfile
@@ -151,13 +152,13 @@ def outage(profile: RequestProfile, dependencies: Sequence[str]) -> Trial:
 def idle_outage(profile: RequestProfile, dependency: str) -> Trial:
     """Return the trial in which a dependency is down between requests. `profile` may be that of any request."""
     trial = outage(profile, [dependency])
-    return dataclasses.replace(trial, impact=Impact.SLOW, procedure=ProcedureName.IDLE, only_for="background")
+    return dataclasses.replace(trial, impact=Impact.SLOW, procedure=ProcedureName.IDLE, only_for=check_names.BACKGROUND)
 
 
 def forced_miss(profile: RequestProfile, cache: str) -> Trial:
     """Return the trial in which each lookup in Redis finds nothing."""
     fault = TrialFault("redis_error", cache, "redis_error", {"error": "miss"})
-    return Trial(profile.name, cache, (fault,), Impact.LASTING_FAILURE, only_for="cache")
+    return Trial(profile.name, cache, (fault,), Impact.LASTING_FAILURE, only_for=check_names.CACHE)
 
 
 def half_open(profile: RequestProfile, dependency: str) -> Trial:

@@ -9,6 +9,7 @@ from typing import Final
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.writes import commit_points
+from raftchaos.scan.model import check_names
 from raftchaos.scan.model.cases import Exemption, Gap
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.procedures import ProcedureName
@@ -124,7 +125,9 @@ def relay_outages(knowledge: Knowledge) -> Iterator[Trial]:
     for dependency in sorted({call.proxy for call in calls if may_write(call)} - direct):
         for profile in writers[:_MAX_RELAY_REQUESTS]:
             outage = faults.outage(profile, [dependency])
-            yield replace(outage, impact=Impact.SLOW, procedure=ProcedureName.AWAIT_RELAY, only_for="recovery")
+            yield replace(
+                outage, impact=Impact.SLOW, procedure=ProcedureName.AWAIT_RELAY, only_for=check_names.RECOVERY
+            )
 
 
 def has_no_timeout_to_exceed(trial: Trial, knowledge: Knowledge) -> bool:

@@ -23,6 +23,7 @@ from raftchaos.scan.history.serializability.baselines import MIN_SERIAL_RUNS, Pa
 from raftchaos.scan.history.serializability.comparison import Comparison
 from raftchaos.scan.history.stale_reads import may_select_row, statement_of
 from raftchaos.scan.history.writes import is_lasting_write, stored_writes
+from raftchaos.scan.model import check_names
 from raftchaos.scan.model.cases import Exemption, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import DistinctCall, RequestProfile, call_key
@@ -35,7 +36,6 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.repetitions import HOLD_BEFORE_SERVER
 from raftchaos.scan.planning.sqlite import is_sqlite, with_transaction
 
-CHECK_NAME: Final = "race_condition.pair"
 _MAX_HELD_WRITES: Final = 3
 """The number of writes at which a request of a pair is held: its first ones, and its last.
 
@@ -44,9 +44,9 @@ A race at the writes in between finds little that is new.
 _NO_PAIR: Final = NotApplicable("no_pair", "no other request of a flow is tried beside this call")
 ID_AT_RISK: Final = NotTested(
     "id_at_risk",
-    "the step was not raced with the refused one after it, whose row the flow could not remove if it came first. "
-    "Give these two a flow that uses nothing from their responses",
+    "the step was not raced with the refused one after it, whose row the flow could not remove if it came first",
     GapKind.NOTE,
+    remedy="Give these two a flow that uses nothing from their responses",
 )
 
 
@@ -84,7 +84,14 @@ def serial_run(pair: Pair, first: str, knowledge: Knowledge) -> Trial:
     """Return the trial that sends one request of a pair, and then the other."""
     write = next(write for name in (first, pair.earlier) for write in _data_writes(knowledge.profiles[name], knowledge))
     return Trial(
-        first, write.proxy, (), Impact.SINGLE_FAILURE, write.name, ProcedureName.PAIR, only_for=CHECK_NAME, pair=pair
+        first,
+        write.proxy,
+        (),
+        Impact.SINGLE_FAILURE,
+        write.name,
+        ProcedureName.PAIR,
+        only_for=check_names.RACE_CONDITION_PAIR,
+        pair=pair,
     )
 
 

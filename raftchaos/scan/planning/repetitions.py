@@ -20,6 +20,7 @@ from raftchaos.scan.history.later_work import LaterWork
 from raftchaos.scan.history.row_effects import indirectly_changed_tables, rows_show
 from raftchaos.scan.history.totals import TotalEffect
 from raftchaos.scan.history.writes import NOT_A_WRITE, commit_points, is_job, may_manage_queue, stored_writes
+from raftchaos.scan.model import check_names
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested
 from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import CallKey, DistinctCall, RequestProfile, call_key
@@ -37,13 +38,13 @@ HOLD_BEFORE_SERVER: Final = {"latencyMs": 60_000, "direction": "upstream"}
 _NO_DELAY: Final = {"latencyMs": 1}
 """The parameters of a delay that changes nothing, for a trial whose real fault is a lock."""
 _CHECK_NAMES: Final = {
-    ProcedureName.RACE: "race_condition",
-    ProcedureName.TABLE_RACE: "race_condition",
-    ProcedureName.RETRY: "unsafe_retry",
-    ProcedureName.CRASH: "unsafe_retry.crash",
-    ProcedureName.REDELIVER: "redelivery",
-    ProcedureName.COMMIT_LATE: "late_commit",
-    ProcedureName.CONFLICT: "transaction_conflict",
+    ProcedureName.RACE: check_names.RACE_CONDITION,
+    ProcedureName.TABLE_RACE: check_names.RACE_CONDITION,
+    ProcedureName.RETRY: check_names.UNSAFE_RETRY,
+    ProcedureName.CRASH: check_names.UNSAFE_RETRY_CRASH,
+    ProcedureName.REDELIVER: check_names.REDELIVERY,
+    ProcedureName.COMMIT_LATE: check_names.LATE_COMMIT,
+    ProcedureName.CONFLICT: check_names.TRANSACTION_CONFLICT,
 }
 _NOT_REPEATED: Final = NotApplicable("not_repeated", "only an HTTP request that is meant to write is sent twice")
 LATER_WORK: Final = NotTested(
@@ -52,9 +53,10 @@ LATER_WORK: Final = NotTested(
 UNREADABLE_WRITE: Final = NotTested(
     "unreadable_write",
     "the scan cannot add up these writes, as with a script, a cache, a varying number of rows, or an upsert whose "
-    "rows are not read. Check your data with `--verify`",
+    "rows are not read",
     GapKind.UNTESTED,
     needs_verification=True,
+    remedy="Check your data with `--verify`",
 )
 _NO_SUCH_POINT: Final = NotApplicable("no_such_point", "the check has no trial at this call")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import re
 from collections.abc import Collection, Sequence
 from difflib import SequenceMatcher
 from typing import Final
@@ -20,14 +19,14 @@ _MAX_NORMAL_CALLS: Final = 2
 _MAX_WRITES_PER_TURN: Final = 2
 
 
-def excerpt(details: FindingDetails, description: str) -> FindingDetails:
+def excerpt(details: FindingDetails, subjects: Collection[str] = ()) -> FindingDetails:
     """Return the details with the writes, the commits and the fault, and with the normal run only where it differs.
 
     Args:
-        description: The text of the finding. If copies of a request write to many tables, those that it names are kept.
+        subjects: What the finding is about. If copies of a request write to many tables, the calls to these are kept.
     """
     if has_copies(details):
-        timeline = _copies_excerpt(details.timeline, set(re.findall(r"\w+", description)))
+        timeline = _copies_excerpt(details.timeline, subjects)
     else:
         timeline = _around_fault(_significant_events(details.timeline))
     location_length = _MAX_SOURCE_LINES if details.read_location is None else _MAX_SOURCE_LINES - 1
@@ -42,7 +41,7 @@ def excerpt(details: FindingDetails, description: str) -> FindingDetails:
 
 def _identity(event: TimelineEvent) -> tuple[str, str]:
     """Return what is equal for the same call in two runs, whatever its result."""
-    return event.dependency, event.text.partition(" -> ")[0]
+    return event.dependency, event.call or event.text
 
 
 def _significant_events(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
@@ -81,7 +80,7 @@ def _normal_differences(details: FindingDetails) -> list[TimelineEvent]:
     return _keep_calls(events, calls[:_MAX_NORMAL_CALLS])
 
 
-def _copies_excerpt(events: Sequence[TimelineEvent], names: Collection[str]) -> list[TimelineEvent]:
+def _copies_excerpt(events: Sequence[TimelineEvent], subjects: Collection[str]) -> list[TimelineEvent]:
     """Shorten each turn, which is a series of consecutive events of one copy.
 
     The first turn also keeps the cause of the finding: the reads of a race, or the writes that a failure has left.
@@ -89,24 +88,24 @@ def _copies_excerpt(events: Sequence[TimelineEvent], names: Collection[str]) -> 
     first_turn, *other_turns = turns([event for event in events if event.copy is not None])
     if has_overlap(events):
         reads = [event for event in first_turn if event.kind is EventKind.OTHER_CALL]
-        causes = reads[-1:] + [read for read in reads if _is_named(read, names)][-1:]
+        causes = reads[-1:] + [read for read in reads if read.subject in subjects][-1:]
         # Keep the same reads in the second copy too, because they show the race.
         for identity in set(map(_identity, causes)):
             causes += [event for turn in other_turns[:1] for event in turn if _identity(event) == identity][:1]
     else:
         causes = [event for event in first_turn if event.kind is EventKind.WRITE][:_MAX_WRITES_PER_TURN]
-    return [event for turn in turns(events) for event in _turn_excerpt(turn, names, causes)]
+    return [event for turn in turns(events) for event in _turn_excerpt(turn, subjects, causes)]
 
 
 def _turn_excerpt(
-    turn: Sequence[TimelineEvent], names: Collection[str], causes: Collection[TimelineEvent]
+    turn: Sequence[TimelineEvent], subjects: Collection[str], causes: Collection[TimelineEvent]
 ) -> list[TimelineEvent]:
-    """Keep the fault, the causes, a few named writes, at least one write to each dependency, and their commits."""
+    """Keep the fault, the causes, a few writes to the subjects, at least one to each dependency, and their commits."""
     events = [event for event in turn if event.kind is not EventKind.OTHER_CALL or event.fault or event in causes]
     writes = [index for index, event in enumerate(events) if event.kind is EventKind.WRITE]
     commits = [index for index, event in enumerate(events) if event.kind is EventKind.TRANSACTION_END]
     selected_indexes = {index for index, event in enumerate(events) if event.fault or event in causes}
-    selected_indexes.update([index for index in writes if _is_named(events[index], names)][:_MAX_WRITES_PER_TURN])
+    selected_indexes.update([index for index in writes if events[index].subject in subjects][:_MAX_WRITES_PER_TURN])
     for write in writes:
         same_server = {index for index, event in enumerate(events) if event.dependency == events[write].dependency}
         if write in selected_indexes or not selected_indexes.intersection(writes, same_server):
@@ -114,11 +113,6 @@ def _turn_excerpt(
                 [write], [commit for commit in commits if commit > write and commit in same_server][:1]
             )
     return _keep_calls(events, selected_indexes)
-
-
-def _is_named(event: TimelineEvent, names: Collection[str]) -> bool:
-    """Return whether `names` has the table of a call such as "UPDATE carts" or, if it names none, its command."""
-    return any(word in names for word in event.text.split()[:2][-1:])
 
 
 def _keep_calls(events: Sequence[TimelineEvent], indexes: Collection[int]) -> list[TimelineEvent]:
@@ -131,5 +125,6 @@ def _keep_calls(events: Sequence[TimelineEvent], indexes: Collection[int]) -> li
         if is_kept or (len(run) == 1 and run[0].copy is None):
             result += run
         else:
-            result.append(replace(run[0], dependency="", text="…", fault="", count=1, kind=EventKind.OMISSION))
+            omission = replace(run[0], dependency="", text="…", fault="", count=1, call=None, subject=None)
+            result.append(replace(omission, kind=EventKind.OMISSION))
     return result

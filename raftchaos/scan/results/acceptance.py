@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from raftchaos.scan.model import check_names
 from raftchaos.scan.model.accepted_entries import AcceptedEntry, accepting_entry, entries_for
 from raftchaos.scan.results.scan_result import Finding, Variant
 
@@ -60,4 +61,4 @@ def _equivalent_fingerprints(variant: Variant, finding: Finding) -> list[str]:
 
 def _without_damage(check: str, fingerprint: str) -> str:
     """Return the part of a fingerprint that names its cause. Only that of a race also names its damage."""
-    return fingerprint.rpartition(":")[0] if check == "race_condition" else fingerprint
+    return fingerprint.rpartition(":")[0] if check == check_names.RACE_CONDITION else fingerprint

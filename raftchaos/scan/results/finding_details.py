@@ -75,6 +75,10 @@ class TimelineEvent(ApiObject, frozen=True):
     kind: EventKind = EventKind.MILESTONE
     job_of_copy: int | None = None
     """For a worker's call, the number of the copy that has enqueued its job, if no other one had done so yet."""
+    call: str | None = None
+    """The statement or the name of a call, without the result that `text` adds."""
+    subject: str | None = None
+    """The table or the path of a call or, if it has neither, its command."""
 
 
 class FindingDetails(ApiObject, frozen=True):

@@ -80,6 +80,11 @@ class ReportedFinding(ApiObject, frozen=True):
     requests: tuple[str, ...] = ()
     """The names of all requests in which the scan has seen the weakness."""
     variants: tuple[ReportedVariant, ...] = ()
+    subjects: tuple[str, ...] = ()
+    """The tables, paths and commands that the finding is about, as the events of its timeline name them."""
+    text_parts: tuple[str, ...] = ()
+    fix_parts: tuple[str, ...] = ()
+    """The passages of `text` and of `fix`. Each may be added or change by itself while the scan goes on."""
 
 
 class ReportedReason(ApiObject, frozen=True, kw_only=True):

@@ -15,7 +15,7 @@ from raftchaos.scan.history.faulted_calls import CallPosition
 from raftchaos.scan.history.jobs import ScannedWorker
 from raftchaos.scan.history.serializability.anomalies import RowEvidence
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
-from raftchaos.scan.model.cases import BROKEN_SERVICE_ENDINGS, SCAN_FAILURES, Case, CaseStatus, Gap, Site
+from raftchaos.scan.model.cases import BROKEN_SERVICE_ENDINGS, SCAN_FAILURES, Case, CaseStatus, Explanation, Gap, Site
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.outcomes import Outcome
@@ -82,6 +82,12 @@ class Description(Record, frozen=True):
     """The dependency whose library that advice is for, if it is not the one with the fault."""
     caveat: str = ""
     """A sentence about what the scan cannot see, if any. It follows the texts of all symptoms of a cause, once."""
+    generic_title: str | None = None
+    """The title without the request at its end, if it ends with one. Findings that share it do the same harm."""
+    named_calls: tuple[str, ...] = ()
+    """The calls that the text names besides the one with the fault. A shortened timeline keeps them."""
+    fix_parts: tuple[str, ...] = ()
+    """The check's own fix and the sentences of advice that `fix` consists of. It is empty until advice is added."""
 
 
 class FlawKind(StrEnum):
@@ -133,6 +139,8 @@ class Variant(Record, frozen=True):
     text: str = ""
     """What its first trial has shown, and what its symptoms have, in full sentences."""
     details: FindingDetails = FindingDetails()
+    generic_title: str | None = None
+    """The title without the request at its end, if it ends with one."""
 
     @property
     def requests(self) -> tuple[str, ...]:
@@ -199,6 +207,7 @@ class Finding(Record, frozen=True, kw_only=True):
             sites=tuple(own_sites.elements()),
             text=" ".join(description.text for description in (self.description, *self.symptoms)),
             details=self.details,
+            generic_title=self.description.generic_title,
         )
 
     @property
@@ -234,6 +243,8 @@ class Suspicion(Record, frozen=True, kw_only=True):
     """The fingerprint of a weakness, or else the request, the pair or the dependency. It is the same in every scan."""
     explanation: Text
     """A check's wording of its reason, or the text that a weakness would have as a finding."""
+    explanation_parts: Explanation | None = None
+    """The `explanation` in its parts, or None if it has only one."""
     title: Text | None = None
     """The title that a weakness would have as a finding."""
     severity: Severity | None = None

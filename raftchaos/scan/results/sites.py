@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from enum import StrEnum
 
 from raftchaos.common.records.record import Count, Record, Text
-from raftchaos.scan.model.cases import Site
+from raftchaos.scan.model.cases import Explanation, Site
 
 
 class SiteKind(StrEnum):
@@ -43,6 +43,8 @@ class SiteGap(Record, frozen=True, omit_defaults=True):
     """A check's wording of the reason. It is empty for a `Gap`."""
     needs_verification: bool = False
     """Whether no trace shows what a write has stored. A pass then needs the site, whatever its kind."""
+    explanation_parts: Explanation | None = None
+    """The `explanation` in its parts, or None if it has only one."""
 
 
 class CountedSite(Record, frozen=True, omit_defaults=True):

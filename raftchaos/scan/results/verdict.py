@@ -28,6 +28,7 @@ from raftchaos.scan.model.cases import (
     BROKEN_SERVICE_ENDINGS,
     SCAN_FAILURES,
     CaseStatus,
+    Explanation,
     Gap,
     GapKind,
     Site,
@@ -99,6 +100,8 @@ class Reason:
     """The fingerprint of an entry that accepts it, or None if it cannot be accepted."""
     explanation: str = ""
     """A check's wording. It is empty for a `Gap`, except that of a weakness."""
+    explanation_parts: Explanation | None = None
+    """The `explanation` in its parts, or None if it has only one."""
     title: str | None = None
     """The title that a weakness would have as a finding."""
     site: Site | None = None
@@ -199,6 +202,7 @@ def _suspicion(suspicion: Suspicion, policy: Policy) -> Reason:
         requirement=Requirement.NO_SUSPICION,
         name=name,
         explanation=suspicion.explanation,
+        explanation_parts=suspicion.explanation_parts,
         title=suspicion.title,
         site=suspicion.site,
         replay=suspicion.replay,
@@ -285,7 +289,9 @@ def _untested_parts(result: ScanResult) -> Iterator[Reason]:
             requirement = _requirement_of(counted, gap, result)
             is_irrelevant = requirement in _SHARES and counted not in in_coverage
             reason = _untested(gap.code, _subject_of(counted), None if is_irrelevant else requirement)
-            yield replace(reason, explanation=gap.explanation, site=counted.site)
+            yield replace(
+                reason, explanation=gap.explanation, explanation_parts=gap.explanation_parts, site=counted.site
+            )
     if is_selection:
         return
     for operation in result.operations:

@@ -125,7 +125,7 @@ def _explain_skipped(entry: SkippedRequest, failing: Sequence[ScannedRequest]) -
 
 
 def _explain(case: Case, result: ScanResult) -> str:
-    return explain(case.reason, case.explanation, case.site.request, result).text
+    return explain(case.reason, case.explanation, case.explanation_parts, case.site.request, result).text
 
 
 def describe_coverage(counts: Iterable[SiteCount]) -> list[str]:
@@ -187,7 +187,7 @@ def describe_gaps(result: ScanResult) -> tuple[str, ...]:
         sentences.append(as_sentence(explain_gap(Gap.SQLITE_UNKNOWN).text))
     if unreached := result.unreached_requests:
         names = format_names([without_backticks(entry.request) for entry in unreached])
-        explanation = explain(unreached[0].reason, "", unreached[0].request, result).text
+        explanation = explain_gap(unreached[0].reason, unreached[0].request, result.requests).text
         sentences.append(f"The scan did not get to {names}: {explanation}.")
     for explanation, sites in sorted(untested.items(), key=lambda item: (_rank_of_kind(item[1][0]), -len(item[1]))):
         sentences.append(f"{_count_by_kind(sites)}, namely {_describe_sites(sites)}: {explanation}.")
@@ -210,7 +210,8 @@ def _sites_by_explanation(result: ScanResult) -> dict[str, list[CountedSite]]:
             continue
         gap = counted.gaps[0]
         if not (result.has_replayed_finding and gap.code == Gap.CANCELLED):  # A replay ends at its finding.
-            untested[explain(gap.code, gap.explanation, counted.site.request, result).text].append(counted)
+            explanation = explain(gap.code, gap.explanation, gap.explanation_parts, counted.site.request, result)
+            untested[explanation.text].append(counted)
     return untested
 
 

@@ -12,14 +12,14 @@ from typing import Final, assert_never
 from raftchaos.common.text import clip
 from raftchaos.common.verdict import Verdict
 from raftchaos.reports.text import as_sentence, count_of, format_count, format_duration
-from raftchaos.scan.model.cases import Case, Gap, GapKind
+from raftchaos.scan.model.cases import Case, Explanation, Gap, GapKind
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.results.next_step import Action, main_obstacles, next_action
 from raftchaos.scan.results.report import Ending, ReportedFinding
 from raftchaos.scan.results.scan_result import Refusal, ScanResult, severity_rank
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
-from raftchaos.scan.wording.explanations import Explanation, explain, explain_gap
+from raftchaos.scan.wording.explanations import explain, explain_gap
 from raftchaos.scan.wording.left_behind import summarize_changes
 from raftchaos.scan.wording.reasons import count_accepted_reasons
 from raftchaos.scan.wording.sentences import paragraph
@@ -28,6 +28,8 @@ _MAX_NAME_BYTES: Final = 40
 """The length to which a name is shortened in the ending, so that the rest of its sentence still fits."""
 _MAX_QUOTE_BYTES: Final = 70
 """The length to which a service's message is shortened in the ending, so that it adds at most one line."""
+_MAX_CAUSE_BYTES: Final = 160
+"""The length to which a check's explanation is shortened in the ending, if it has no separate remedy."""
 _TIME_MARGIN: Final = 1.2
 """The factor by which the advised `--max-duration` exceeds the estimate, since trials may call for further ones."""
 _ACCEPT: Final = "add --accepted FILE --update-accepted"
@@ -152,7 +154,7 @@ def _describe_obstacles(obstacles: Sequence[Reason], result: ScanResult) -> str:
         return f"there are only notes, as for {name}: {_cause_of_case(note, result)}"
     if first.code == Gap.UNDECIDED_REPLAY and result.not_tested:
         return f"the replay could not decide: {_cause_of_case(result.not_tested[0], result)}"
-    cause = _plain(_explain(first, result).cause)
+    cause = _short_cause(_explain(first, result), is_from_check=bool(first.explanation))
     if not first.subject:
         return cause
     others = " and others" if any(_name_of(other) != _name_of(first) for other in obstacles) else ""
@@ -179,7 +181,14 @@ def _decisive_note(obstacle: Reason, result: ScanResult) -> Case | None:
 
 def _cause_of_case(case: Case, result: ScanResult) -> str:
     """Return a clause that says why a case was not tested."""
-    return _plain(explain(case.reason, case.explanation, case.site.request, result).cause)
+    explanation = explain(case.reason, case.explanation, case.explanation_parts, case.site.request, result)
+    return _short_cause(explanation, is_from_check=bool(case.explanation))
+
+
+def _short_cause(explanation: Explanation, *, is_from_check: bool) -> str:
+    """Return the cause for the ending. A check that gives no remedy may have put many sentences into its cause."""
+    cause = _plain(explanation.cause)
+    return clip(cause, _MAX_CAUSE_BYTES) if is_from_check and explanation.remedy is None else cause
 
 
 def _name_of(reason: Reason) -> str:
@@ -195,7 +204,8 @@ def _explain(reason: Reason, result: ScanResult) -> Explanation:
     """Return what has prevented a test, with the service's own response if that is known."""
     if reason.replay is not None:  # The explanation of a weakness is its text as a finding.
         return explain_gap(Gap(reason.code))
-    return explain(reason.code, reason.explanation, "" if reason.site is None else reason.site.request, result)
+    request = "" if reason.site is None else reason.site.request
+    return explain(reason.code, reason.explanation, reason.explanation_parts, request, result)
 
 
 def _plain(text: str) -> str:

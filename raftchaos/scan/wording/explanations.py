@@ -3,40 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Final
 
-from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model.cases import Explanation, Gap
 from raftchaos.scan.model.outcomes import Outcome
 from raftchaos.scan.results.scan_result import ScannedRequest, ScanResult
 from raftchaos.scan.wording.sentences import describe_failure_without_faults, describe_outcome, without_backticks
-
-
-@dataclass(frozen=True)
-class Explanation:
-    """Why something was not tested. No part ends with a full stop, and backticks enclose code."""
-
-    cause: str
-    """A clause that begins in lower case."""
-    remedy: str | None = None
-    """A sentence that says what to do."""
-    remark: str | None = None
-    """Further sentences, which the ending of a scan leaves out."""
-
-    @property
-    def text(self) -> str:
-        """All parts, as a report lists them."""
-        return ". ".join(part for part in (self.cause, self.remedy, self.remark) if part is not None)
-
-    @classmethod
-    def from_text(cls, text: str) -> Explanation:
-        """Return the explanation that has this `text`.
-
-        Only the reasons of checks need this. `NotTested` takes one text from a user's check, and the JSON result, from
-        which `raftchaos merge` words its ending, stores that text. Both are public formats.
-        """
-        return cls(*text.split(". ", maxsplit=2))
-
 
 _GAPS: Final = {
     Gap.REQUEST_FAILS: Explanation("a request fails even without faults"),
@@ -201,9 +173,14 @@ _GAPS: Final = {
 }
 
 
-def explain(code: str, explanation: str, request: str, result: ScanResult) -> Explanation:
-    """Return a check's own explanation of a reason or, if it has none, that of the `Gap` with this code."""
-    return Explanation.from_text(explanation) if explanation else explain_gap(Gap(code), request, result.requests)
+def explain(code: str, text: str, parts: Explanation | None, request: str, result: ScanResult) -> Explanation:
+    """Return a check's own explanation of a reason or, if it has none, that of the `Gap` with this code.
+
+    A `text` that comes without its `parts`, as in a result of 0.4.0, is the cause as a whole.
+    """
+    if not text:
+        return explain_gap(Gap(code), request, result.requests)
+    return parts or Explanation(text)
 
 
 def explain_gap(gap: Gap, request: str = "", requests: Iterable[ScannedRequest] = ()) -> Explanation:

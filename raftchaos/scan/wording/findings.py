@@ -8,6 +8,7 @@ from typing import Final
 from raftchaos.common.text import format_names
 from raftchaos.reports.text import count_of
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
+from raftchaos.scan.model.names import subject_of_call
 from raftchaos.scan.results.acceptance import acceptance_of, new_requests, new_variants
 from raftchaos.scan.results.report import ReportedFinding, ReportedVariant
 from raftchaos.scan.results.scan_result import Finding, ScanResult, Variant, severity_rank
@@ -54,7 +55,10 @@ def describe_finding(finding: Finding, number: int, accepted: Sequence[AcceptedE
     """Return a finding as the report would have it if the scan ended now."""
     descriptions = (finding.description, *finding.symptoms)
     caveats = dict.fromkeys(description.caveat for description in descriptions)
-    text = paragraph(*(description.text for description in descriptions), *caveats)
+    texts = [description.text for description in descriptions]
+    text_parts = tuple(
+        filter(None, (*texts, *caveats, *_describe_extent(finding), _describe_new_part(finding, accepted)))
+    )
     entry = acceptance_of(finding, accepted)
     return ReportedFinding(
         number=number,
@@ -62,14 +66,26 @@ def describe_finding(finding: Finding, number: int, accepted: Sequence[AcceptedE
         check=finding.check,
         severity=finding.severity,
         title=_title_of(finding),
-        text=paragraph(text, _describe_extent(finding), _describe_new_part(finding, accepted)),
+        text=paragraph(*text_parts),
         fix=finding.description.fix,
         replay=finding.replay,
         accepted=None if entry is None else entry.as_reported(),
         details=finding.details,
         requests=finding.requests,
         variants=tuple(map(_describe_variant, finding.variants)),
+        subjects=_subjects_of(finding),
+        text_parts=text_parts,
+        fix_parts=finding.description.fix_parts or (finding.description.fix,),
     )
+
+
+def _subjects_of(finding: Finding) -> tuple[str, ...]:
+    """Return what a finding has damaged, and the subjects of the calls that had the fault or that its text names."""
+    calls = [finding.site.call, *finding.description.named_calls]
+    if finding.call_position is not None:
+        calls += finding.call_position.committed_writes
+    subjects = map(subject_of_call, (*finding.damage.tables, *calls))
+    return tuple(dict.fromkeys(filter(None, subjects)))
 
 
 def _title_of(finding: Finding) -> str:
@@ -82,10 +98,11 @@ def _title_of(finding: Finding) -> str:
 
 def _has_same_harm(variant: Variant, finding: Finding) -> bool:
     """Return whether the title of a variant differs from that of its finding only in the request at its end."""
-    return variant.title.removesuffix(variant.request) == finding.description.title.removesuffix(finding.site.request)
+    description = finding.description
+    return (variant.generic_title or variant.title) == (description.generic_title or description.title)
 
 
-def _describe_extent(finding: Finding) -> str:
+def _describe_extent(finding: Finding) -> tuple[str, str]:
     """Return the other harm that the cause of a finding does, and its other requests. Each is named once."""
     other_harms = [variant for variant in finding.variants if not _has_same_harm(variant, finding)]
     titles = [f'"{variant.title}"' for variant in other_harms]
@@ -94,7 +111,7 @@ def _describe_extent(finding: Finding) -> str:
     requests = ", ".join(labels[:_MAX_LISTED_REQUESTS])
     if len(labels) > _MAX_LISTED_REQUESTS:
         requests += f" and {len(labels) - _MAX_LISTED_REQUESTS} more"
-    return paragraph(
+    return (
         f"The same cause explains {format_names(titles)}." if titles else "",
         f"This also affects {requests}." if requests else "",
     )

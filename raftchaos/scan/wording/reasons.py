@@ -42,7 +42,7 @@ def describe_reason(reason: Reason, result: ScanResult) -> str:
     if reason.kind is ReasonKind.OUT_OF_SCOPE and not reason.explanation and reason.code not in set(Gap):
         return as_sentence(f"some trials of {subject} are not possible with this workload")
     request = "" if reason.site is None else reason.site.request
-    explanation = explain(reason.code, reason.explanation, request, result).text
+    explanation = explain(reason.code, reason.explanation, reason.explanation_parts, request, result).text
     return f"{subject}: {explanation}." if subject else as_sentence(explanation)
 
 

@@ -32,7 +32,10 @@ from raftchaos.scan.workloads.base import EvidenceSource, Planner, TrialTraits, 
 from raftchaos.scan.workloads.judging import judge_deployment, why_not_applicable
 
 _NOT_STARTED: Final = NotTested(
-    "not_started", "the scan did not start the service. Put its command after `--`", GapKind.OUT_OF_SCOPE
+    "not_started",
+    "the scan did not start the service",
+    GapKind.OUT_OF_SCOPE,
+    remedy="Put its command after `--`",
 )
 
 

@@ -54,7 +54,7 @@ def with_guess(
         guess = structs.replace(candidate, tables=names or candidate.tables)
         if isinstance(judgment, Weakness):
             return replace(judgment, guess=guess)
-        return replace(judgment, explanation=f"{judgment.explanation}. {describe_guess(guess)}")
+        return replace(judgment, remark=". ".join(filter(None, (judgment.remark, describe_guess(guess)))))
     return judgment
 
 

@@ -29,18 +29,21 @@ _UNREACHABLE_CALLS: Final[dict[Occurrence, Exemption]] = {
 _MAKES_NO_CALL: Final = NotApplicable("makes_no_call", "the request made no call, even right after a start")
 _MAY_SHARE_CACHE: Final = NotTested(
     "may_share_cache",
-    "it made no call, perhaps because an earlier request had filled a cache. Name it first",
+    "it made no call, perhaps because an earlier request had filled a cache",
     GapKind.UNTESTED,
+    remedy="Name it first",
 )
 _MAY_BE_MISTAKEN: Final = NotTested(
     "may_be_mistaken",
-    "it got a 4xx status, and made no call. Check its path, its method and its body",
+    "it got a 4xx status, and made no call",
     GapKind.UNTESTED,
+    remedy="Check its path, its method and its body",
 )
 _MAY_BE_CACHED: Final = NotTested(
     "may_be_cached",
-    "it made no call. If a cache in memory hides its calls, let the scan start the service",
+    "it made no call",
     GapKind.UNTESTED,
+    remedy="If a cache in memory hides its calls, let the scan start the service",
 )
 
 

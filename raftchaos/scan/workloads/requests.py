@@ -13,7 +13,7 @@ from raftchaos.scan.databases.reader import RowReader
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.accepted_entries import FindingScope
-from raftchaos.scan.model.cases import Case, CaseStatus, Gap, Site
+from raftchaos.scan.model.cases import Case, CaseStatus, Explanation, Gap, Site
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -49,7 +49,9 @@ from raftchaos.scan.workloads.request_sites import RequestSites
 from raftchaos.scan.workloads.scanned_requests import scanned_requests
 from raftchaos.scan.workloads.sources import NewRequests, RequestSource
 
-_STILL_FAILING: Final = "the time ran out while the request was still failing after a fault. Raise `--max-duration`"
+_STILL_FAILING: Final = Explanation(
+    "the time ran out while the request was still failing after a fault", "Raise `--max-duration`"
+)
 
 
 @dataclass(frozen=True)
@@ -262,7 +264,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
             check=checks[0].name,
             site=Site(request.name),
             subject=request.name,
-            explanation=_STILL_FAILING,
+            explanation=_STILL_FAILING.text,
+            explanation_parts=_STILL_FAILING,
         )
         return [suspicion]
 

@@ -44,7 +44,8 @@ def events(*texts: str, copy: int | None = None) -> tuple[TimelineEvent, ...]:
         name = text.removesuffix("!")
         kind = KINDS.get(name.split()[0], EventKind.WRITE)
         dependency = "" if kind is EventKind.MILESTONE else "db"
-        timeline.append(TimelineEvent(0, dependency, name, "" if name == text else "reset", copy=copy, kind=kind))
+        fault = "" if name == text else "reset"
+        timeline.append(TimelineEvent(0, dependency, name, fault, copy=copy, kind=kind, subject=name.split()[-1]))
     return tuple(timeline)
 
 
@@ -63,20 +64,20 @@ def test_an_excerpt_has_the_writes_and_the_fault_and_what_differs_in_a_normal_ru
         timeline=events(*start, "SELECT carts!", "SELECT carts", "response: 200"),
         normal_timeline=events(*start, "SELECT carts", "DELETE carts", "response: 200"),
     )
-    short = excerpt(details, "")
+    short = excerpt(details)
     assert joined(short.timeline) == "INSERT orders, COMMIT, SELECT carts, SELECT carts, response: 200"
     assert joined(short.normal_timeline) == "DELETE carts"
 
 
 def test_an_excerpt_has_the_second_attempt_of_a_failed_call() -> None:
     details = FindingDetails(timeline=events("LPUSH!", *WRITES, "LPUSH", "response: 200"))
-    assert joined(excerpt(details, "").timeline).endswith("…, LPUSH, response: 200")
+    assert joined(excerpt(details).timeline).endswith("…, LPUSH, response: 200")
 
 
 def test_the_excerpt_of_a_retry_shows_what_the_first_copy_has_committed() -> None:
     first = events("SELECT orders", "UPDATE payments", "COMMIT", *WRITES, "UPDATE orders", "COMMIT!", copy=1)
     details = FindingDetails(timeline=first + events("SELECT orders", "response: 400", copy=2))
-    assert joined(excerpt(details, "The update of orders is missing.").timeline) == (
+    assert joined(excerpt(details, ["orders"]).timeline) == (
         "UPDATE payments, COMMIT, INSERT table0, …, UPDATE orders, COMMIT, response: 400"
     )
 
@@ -84,7 +85,7 @@ def test_the_excerpt_of_a_retry_shows_what_the_first_copy_has_committed() -> Non
 def test_the_excerpt_of_a_race_begins_with_the_stale_read() -> None:
     reads = ("SELECT users", "SELECT carts")
     timeline = events(*reads, copy=1) + events(*reads, "UPDATE carts", copy=2) + events("UPDATE carts!", copy=1)
-    assert joined(excerpt(FindingDetails(timeline=timeline), "").timeline) == (
+    assert joined(excerpt(FindingDetails(timeline=timeline)).timeline) == (
         "SELECT carts, SELECT carts, UPDATE carts, UPDATE carts"
     )
 
@@ -109,10 +110,11 @@ def test_a_finding_is_printed_at_once_and_the_end_adds_only_what_is_new(capsys: 
     view = FindingsView()
     ScanDisplay(view).update(progress.FindingConfirmed(TIMEOUT, 1))
     early = capsys.readouterr()
+    fix_parts = (TIMEOUT.description.fix, "Set `socket_timeout`.")
     later = replace(
         TIMEOUT,
         sites=(*TIMEOUT.sites, Site("GET /other", "redis")),
-        description=replace(TIMEOUT.description, fix=f"{TIMEOUT.description.fix} Set `socket_timeout`."),
+        description=replace(TIMEOUT.description, fix=" ".join(fix_parts), fix_parts=fix_parts),
         details=FindingDetails(location=(SourceLine("shop.py", 7),)),
     )
     end = ending(replace(RESULT, findings=(later, DUPLICATE_WRITE), announced=(later.fingerprint,)), view)

@@ -190,8 +190,8 @@ class DeploymentCheck(BaseCheck):
 
 def on_development_server(name: str) -> NotTested:
     """Return the note that replaces a finding about the shutdown of a development server."""
-    explanation = f"the shutdown was not graceful, but `{name}` is a development server. Scan the one that you deploy"
-    return NotTested("development_server", explanation, GapKind.NOTE)
+    explanation = f"the shutdown was not graceful, but `{name}` is a development server"
+    return NotTested("development_server", explanation, GapKind.NOTE, remedy="Scan the one that you deploy")
 
 
 class CheckErrors:

@@ -22,9 +22,9 @@ from raftchaos.scan.wording.sentences import describe_deviations, request_label
 
 WORK_STOPPED: Final = NotTested(
     "later_work_stopped",
-    "after a fault, background work did not resume in time, but the fault was not shown to be the cause. "
-    "Check whether a worker has exited, or a flag is still set",
+    "after a fault, background work did not resume in time, but the fault was not shown to be the cause",
     GapKind.UNTESTED,
+    remedy="Check whether a worker has exited, or a flag is still set",
 )
 _PAST_FAULTS: Final = {
     "reset_peer": "a connection to {} was reset",

@@ -19,7 +19,7 @@ from raftchaos.scan.checks.framework.check import Evidence, Judgment, Weakness
 from raftchaos.scan.history.effects import names_of
 from raftchaos.scan.history.later_state import WHOLE, FailedStep, FlowResult, StateComparison, Stop, ValueChange
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.content import WHOLE_BODY
 from raftchaos.scan.model.profiles import RequestProfile, route_of_step
@@ -31,31 +31,37 @@ from raftchaos.scan.wording.sentences import describe_outcome, join_with_and, pa
 
 _MAX_SHOWN_CHANGES: Final = 3
 _GONE_STATUSES: Final = (HTTPStatus.NOT_FOUND, HTTPStatus.GONE)
-_SAME_CAUSE_CHECKS: Final = ("swallowed_error",)
+_SAME_CAUSE_CHECKS: Final = (check_names.SWALLOWED_ERROR,)
 """The checks whose findings have the same cause: a job that one failed call ends is lost in a long outage too."""
 
 STILL_QUEUED: Final = NotTested(
     "still_queued",
     "the job's work was not done in time, but it was still waiting for another attempt, or for the lease of a killed "
-    "worker to end. Shorten that pause for the scan, raise `--outage-duration` to wait longer, or accept this",
+    "worker to end",
+    remedy="Shorten that pause for the scan, raise `--outage-duration` to wait longer, or accept this",
 )
 KEPT_AS_FAILED: Final = NotTested(
     "kept_as_failed",
-    "the job's work was not done, but it has left a record. Make sure that such records are noticed",
+    "the job's work was not done, but it has left a record",
     GapKind.NOTE,
+    remedy="Make sure that such records are noticed",
 )
 MAY_BE_KEPT_AS_FAILED: Final = NotTested(
     "may_be_kept_as_failed",
-    "the job's work was not done. The service has stored something else than usual, but that may be a random value or "
-    "the work of its start. If it records the failure, accept this",
+    "the job's work was not done",
     GapKind.SUSPICIOUS,
+    remedy="The service has stored something else than usual, but that may be a random value or the work of its start",
+    remark="If it records the failure, accept this",
 )
 RESETS_DATA: Final = NotTested(
-    "resets_data", "the service erases rows when it starts. If that only prepares a test, do it before the scan"
+    "resets_data",
+    "the service erases rows when it starts",
+    remedy="If that only prepares a test, do it before the scan",
 )
 HAS_NOT_RECOVERED: Final = NotTested(
     "has_not_recovered",
-    "the service did not recover, so nothing could finish its work or show its data. Fix that first",
+    "the service did not recover, so nothing could finish its work or show its data",
+    remedy="Fix that first",
 )
 LOST_LOGIN: Final = NotTested(
     "lost_login", "the restart has ended the flow's session, so the flow could not read its data", GapKind.NOTE
@@ -151,11 +157,13 @@ def _wrong_data(history: History, comparison: StateComparison, knowledge: Knowle
         return RESETS_DATA
     shown_changes = tuple(comparison.wrong_changes[:_MAX_SHOWN_CHANGES])
     if comparison.is_work_undone and comparison.has_added_data:
-        explanation = (
-            f"the job's work was not done, and data is gone ({describe_changes(shown_changes)}). The service has also "
-            "stored something unusual. If that records a failure, and the request was undone on purpose, accept this"
+        return NotTested(
+            "may_be_compensation",
+            f"the job's work was not done, and data is gone ({describe_changes(shown_changes)})",
+            GapKind.SUSPICIOUS,
+            remedy="The service has also stored something unusual",
+            remark="If that records a failure, and the request was undone on purpose, accept this",
         )
-        return NotTested("may_be_compensation", explanation, GapKind.SUSPICIOUS)
     first = shown_changes[0]
     evidence = _evidence(history, knowledge, wrong_changes=shown_changes)
     # Nothing is in progress at a restart without a job, so no value can be the record of a failure.
@@ -172,19 +180,20 @@ def _missing_work(history: History, comparison: StateComparison, knowledge: Know
     if comparison.has_record:
         return KEPT_AS_FAILED if comparison.has_certain_record else MAY_BE_KEPT_AS_FAILED
     if (store := comparison.unread_store) is not None:
-        explanation = (
-            f"the job's work was not done in time, and the scan could not see whether {store} still has the job. It "
-            "reads only the rows of SQL databases and the entries of Redis, given their passwords"
+        return NotTested(
+            "store_unread",
+            f"the job's work was not done in time, and the scan could not see whether {store} still has the job",
+            remedy="It reads only the rows of SQL databases and the entries of Redis, given their passwords",
         )
-        return NotTested("store_unread", explanation)
     table = comparison.waiting_table
     has_flow_failed = comparison.actual.flow_result is FlowResult.FAILED
     if table is not None and not has_flow_failed:
-        explanation = (
-            f"the job has ended without its work, and its row in {table} is still waiting. The work is lost unless a "
-            "periodic task resumes such rows. If one does, accept this"
+        return NotTested(
+            "row_still_waits",
+            f"the job has ended without its work, and its row in {table} is still waiting",
+            remedy="The work is lost unless a periodic task resumes such rows",
+            remark="If one does, accept this",
         )
-        return NotTested("row_still_waits", explanation)
     evidence = _evidence(
         history,
         knowledge,
@@ -220,8 +229,8 @@ def _without_damage(comparison: StateComparison, *, has_job: bool) -> Judgment:
         case FlowResult.GAVE_UP if not comparison.is_normal or not (has_job or actual.answered_reads):
             return Gap.FLOW_CANNOT_WAIT
         case FlowResult.NO_FLOW if changes:
-            explanation = f"data has changed ({changes}). Only a later step of a `--flow` can tell if that is wrong"
-            return NotTested("unusual_change", explanation, GapKind.NOTE)
+            remedy = "Only a later step of a `--flow` can tell if that is wrong"
+            return NotTested("unusual_change", f"data has changed ({changes})", GapKind.NOTE, remedy=remedy)
         case FlowResult.FAILED:
             step = actual.failed_step
             reason = "" if step is None else f" when {request_label(step.name)} {describe_outcome(step.outcome)}"

@@ -26,15 +26,15 @@ from raftchaos.scan.wording.sentences import describe_outcome, paragraph, reques
 
 CANNOT_WAIT: Final = NotTested(
     "cannot_wait",
-    "a SQLite transaction does not wait for the write lock, and the other request was not seen to meet it. Begin it "
-    "with `BEGIN IMMEDIATE`, and set a busy timeout",
+    "a SQLite transaction does not wait for the write lock, and the other request was not seen to meet it",
     GapKind.UNTESTED,
+    remedy="Begin it with `BEGIN IMMEDIATE`, and set a busy timeout",
 )
 REFUSED_WHILE_LOCKED: Final = NotTested(
     "refused_while_locked",
-    "a request was refused while another had SQLite's write lock. Make sure that its client tries again, or let it "
-    "wait with `BEGIN IMMEDIATE` and a busy timeout",
+    "a request was refused while another had SQLite's write lock",
     GapKind.NOTE,
+    remedy="Make sure that its client tries again, or let it wait with `BEGIN IMMEDIATE` and a busy timeout",
 )
 _HELD_SENDER: Final = 0
 _RIVAL_SENDER: Final = 1
@@ -128,7 +128,7 @@ def describe(evidence: DatabaseLocked, dependency: Dependency) -> Description:
         result = f"lost its write, but {result}"
     serial_result = f"One after the other, it {describe_outcome(evidence.serial_outcome)}."
     if evidence.was_overtaken:
-        title = f"Two requests at once make a SQLite transaction fail: {request}"
+        title = "Two requests at once make a SQLite transaction fail"
         text = paragraph(
             f"Just before {request} asked for the write lock of {dependency.name}, {other} was let through.",
             f"The former {result}.",
@@ -137,14 +137,15 @@ def describe(evidence: DatabaseLocked, dependency: Dependency) -> Description:
             "The service's log shows whether a constraint has rejected a write instead.",
         )
     else:
-        title = f'Two requests at once cause "database is locked": {request}'
+        title = 'Two requests at once cause "database is locked"'
         text = paragraph(
             f"While {other} was writing to {dependency.name}, {request} gave up on SQLite's write lock.",
             f"It {result}.",
             serial_result,
         )
     return Description(
-        title=title,
+        title=f"{title}: {request}",
+        generic_title=title,
         text=text,
         fix=_FIX,
         problem=Problem.IMMEDIATE_TRANSACTION,

@@ -109,7 +109,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     )
     held, other = map(request_label, evidence.pair or (finding.site.request,) * 2)
     if evidence.pair is None:
-        title = f"Two requests at once {_harm(evidence)}: {held}"
+        generic_title = f"Two requests at once {_harm(evidence)}"
+        title = f"{generic_title}: {held}"
         meeting = f"While one copy of {held} was about to {action}, a second one ran, as after a double click."
         if evidence.locked_table is not None:
             meeting = (
@@ -117,9 +118,11 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
                 f"{evidence.locked_table} for them, and a brief lock on that table let both read before either wrote."
             )
     elif held == other:
-        title = f"Two users at once {_harm(evidence)}: {held}"
+        generic_title = f"Two users at once {_harm(evidence)}"
+        title = f"{generic_title}: {held}"
         meeting = f"While {held} was about to {action}, a second run of the flow sent that step too."
     else:
+        generic_title = None
         title = f"Two different requests at once {_harm(evidence)}: {held} and {other}"
         meeting = f"While {held} was about to {action}, {other} ran."
     first, second = map(describe_outcome, evidence.outcomes)
@@ -127,6 +130,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     damaged_dependency = evidence.anomalies[0].quantity.dependency if evidence.anomalies else None
     return Description(
         title=title,
+        generic_title=generic_title,
+        named_calls=(evidence.rejected_call,) if evidence.rejected_call else (),
         text=paragraph(
             meeting,
             f"Both {first}." if first == second else f"The first {first}, and the second {second}.",

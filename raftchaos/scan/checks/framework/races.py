@@ -19,14 +19,16 @@ from raftchaos.scan.planning.sqlite import is_sqlite
 
 GAVE_UP: Final = NotTested(
     "gave_up",
-    "a copy ended while the scan held a call, so the two did not overlap. Raise the service's timeouts",
+    "a copy ended while the scan held a call, so the two did not overlap",
     GapKind.UNTESTED,
+    remedy="Raise the service's timeouts",
 )
 WAITED_IN_SERVICE: Final = NotTested(
     "waited_in_service",
-    "a call of the second copy was too slow for the two to overlap. If the machine was busy, scan again",
+    "a call of the second copy was too slow for the two to overlap",
     GapKind.UNTESTED,
     may_be_chance=True,
+    remedy="If the machine was busy, scan again",
 )
 SHARED_CONNECTION: Final = NotTested(
     "shared_connection",

@@ -20,7 +20,7 @@ from raftchaos.scan.history.serializability.comparison import UNFINISHED_KINDS, 
 from raftchaos.scan.history.serializability.runs import Run
 from raftchaos.scan.history.totals import Measure, Quantity, TotalEffect
 from raftchaos.scan.history.writes import is_deletion, is_job, stored_writes
-from raftchaos.scan.model import harms
+from raftchaos.scan.model import check_names, harms
 from raftchaos.scan.model.cases import Gap, GapKind, NotTested
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
@@ -45,22 +45,23 @@ UNKNOWN_RESULT: Final = NotTested(
 
 REPAIRED_LATER: Final = NotTested(
     "repaired_later",
-    "the request left its data incomplete or doubled, but a later step of the flow repaired that. Make sure that "
-    "nothing uses the data until then",
+    "the request left its data incomplete or doubled, but a later step of the flow repaired that",
     GapKind.NOTE,
+    remedy="Make sure that nothing uses the data until then",
 )
 MAY_BE_BALANCE: Final = NotTested(
     "may_be_balance",
     "a number that the request copies to a new row changed once too often, which is harmless for a counter but not "
-    "for a balance. Change a balance in the transaction that adds its row, and only once",
+    "for a balance",
     GapKind.SUSPICIOUS,
+    remedy="Change a balance in the transaction that adds its row, and only once",
 )
 NOTHING_STORED: Final = NotTested(
     "nothing_stored",
-    "the request succeeded, although its failed call left none of its data stored. Let it fail, unless those writes "
-    "are optional",
+    "the request succeeded, although its failed call left none of its data stored",
     GapKind.SUSPICIOUS,
-    symptom_of="swallowed_error",
+    symptom_of=check_names.SWALLOWED_ERROR,
+    remedy="Let it fail, unless those writes are optional",
 )
 
 
@@ -204,8 +205,9 @@ def note_on(comparison: Comparison[Baseline], anomalies: Sequence[Anomaly]) -> N
     return NotTested(
         _DOUBTFUL_DIFFERENCE if undecided else _TOLERATED_DIFFERENCE,
         f"the writes of `{name.replace('`', '')}` differed from two requests in sequence, "
-        "which may be intended, as for a log, a skipped number or an unfinished attempt. Make sure that it is",
+        "which may be intended, as for a log, a skipped number or an unfinished attempt",
         GapKind.NOTE,
+        remedy="Make sure that it is",
     )
 
 

@@ -35,8 +35,9 @@ log = logging.getLogger(__name__)
 _LOCK_FAILED: Final = NotTested(
     "lock_failed",
     "the scan could not lock a table that a trigger or a procedure writes, so it could not make two requests race "
-    "there. Check that the database's user may update that table, and that no other client keeps it locked",
+    "there",
     GapKind.UNTESTED,
+    remedy="Check that the database's user may update that table, and that no other client keeps it locked",
 )
 _CRASH_BUDGET_SHARE: Final = 0.05
 """The share of the scan's time for crashes.

@@ -16,7 +16,7 @@ from aiosmtpd.smtp import Envelope
 
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.proxy.results.calls import CallProtocol
-from raftchaos.scan.planning.pairs import CHECK_NAME
+from raftchaos.scan.model import check_names
 from tests.support.services.data_services.catalog import MONGODB, MYSQL, SMTP, DataService, Workload
 from tests.support.services.sample_shops.catalog import PAYMENTS, POSTGRESQL
 from tests.support.services.sample_shops.payments import payments_api
@@ -85,7 +85,7 @@ class PairSample:
             self.name,
             "race_condition",
             self.file,
-            only_check=CHECK_NAME,
+            only_check=check_names.RACE_CONDITION_PAIR,
             workload=Workload.CART_FLOW,
             protocol=self.protocol,
             paths=self.paths,

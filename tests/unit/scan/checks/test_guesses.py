@@ -81,7 +81,7 @@ def test_a_finding_that_a_guess_has_lowered_says_so() -> None:
 def test_a_note_that_a_guess_has_kept_from_being_a_finding_names_the_option() -> None:
     note = race([write("INSERT visits")])
     assert isinstance(note, NotTested)
-    assert note.explanation.endswith("If they are data, pass `--data-table visits`")
+    assert note.text.endswith("If they are data, pass `--data-table visits`")
     assert race([write("INSERT visits")], TableOverrides(data=("visits",))).severity is Severity.HIGH
 
 

@@ -10,6 +10,8 @@ import pytest
 from raftchaos.common.errors import UsageError
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import ENTRY_POINT_GROUP, built_in_checks, load_check_file, select_checks
+from raftchaos.scan.model import check_names
+from raftchaos.scan.results.scan_result import Subject
 
 ROOT = Path(__file__).parents[4]
 EXAMPLE = ROOT / "examples/plugins/checks"
@@ -20,9 +22,14 @@ def names(selection):
 
 
 def test_there_are_at_most_30_checks_and_each_has_the_module_of_its_name():
-    check_names = {check.base_name for check in built_in_checks()}
-    assert check_names == {file.stem for file in (ROOT / "raftchaos/scan/checks").glob("[a-z]*.py")}
-    assert len(check_names) <= 30
+    base_names = {check.base_name for check in built_in_checks()}
+    assert base_names == {file.stem for file in (ROOT / "raftchaos/scan/checks").glob("[a-z]*.py")}
+    assert len(base_names) <= 30
+
+
+def test_each_name_by_which_a_module_refers_to_a_check_is_that_of_a_check():
+    constants = {value for name, value in vars(check_names).items() if name.isupper()}
+    assert constants | {Subject.FAILOVER, Subject.ISOLATION} <= {check.name for check in built_in_checks()}
 
 
 def test_checks_are_selected_by_name():

@@ -364,7 +364,7 @@ def test_the_calls_of_a_worker_belong_to_no_copy() -> None:
     service = Service([ORDER, SHIPMENT], later=work)
     history = service.race_history(ORDER, [ORDER, SHIPMENT], after_release=[*work, SHIPMENT])
     timeline = copies_timeline(history, [service.profile], ())
-    assert copies_lines(excerpt(FindingDetails(timeline=timeline), "orders and shipments").timeline) == [
+    assert copies_lines(excerpt(FindingDetails(timeline=timeline), ("orders", "shipments")).timeline) == [
         "  first copy                             second copy",
         "                                         INSERT orders, INSERT shipments,",
         "                                         response: 200",

@@ -17,7 +17,7 @@ from raftchaos.cli.views.markup import render_markup
 from raftchaos.cli.views.scan import scan_parts
 from raftchaos.common.verdict import Verdict
 from raftchaos.proxy.results.calls import WriteOperation
-from raftchaos.scan.model.cases import Case, CaseStatus, Gap, GapKind, NotTested, Site, kind_of_gap
+from raftchaos.scan.model.cases import Case, CaseStatus, Explanation, Gap, GapKind, NotTested, Site, kind_of_gap
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.model.settings import ScanSettings
@@ -183,7 +183,9 @@ def test_the_ending_fits_for_the_findings_and_for_each_gap_of_a_recording(name: 
     assert_fits(printed_ending(build_scan_report(replace(SOUND, findings=scan.findings()))))
     undecided = {each.judgment: each.trial.site for each in scan.judgments if isinstance(each.judgment, NotTested)}
     for reason, site in undecided.items():
-        counted = CountedSite(SiteKind.COMMIT_POINT, site, (SiteGap(reason.code, reason.explanation),))
+        counted = CountedSite(
+            SiteKind.COMMIT_POINT, site, (SiteGap(reason.code, reason.text, explanation_parts=reason.parts),)
+        )
         assert_fits(printed_ending(build_scan_report(replace(SOUND, sites=(counted,)))))
 
 
@@ -237,6 +239,7 @@ def test_a_scan_with_nothing_but_notes_names_one_and_can_be_accepted() -> None:
         CaseStatus.NOT_TESTED,
         reason="may_be_best_effort",
         explanation="a lost write may be best effort. Make sure of that",
+        explanation_parts=Explanation("a lost write may be best effort", "Make sure of that"),
         gap_kind=GapKind.NOTE,
     )
     result = replace(SOUND, cases=(note,))
@@ -245,6 +248,23 @@ def test_a_scan_with_nothing_but_notes_names_one_and_can_be_accepted() -> None:
         "Next: read the notes. If harmless, add --accepted FILE --update-accepted.",
     ]
     assert build_scan_report(result, accepts_all=True).verdict is Verdict.PASSED
+
+
+def test_the_remedy_of_a_check_is_the_next_step() -> None:
+    reason = NotTested("slow", "v1. 2 is slow", remedy="Raise `--timeout`", remark="That takes longer")
+    gap = SiteGap(reason.code, reason.text, explanation_parts=reason.parts)
+    report = build_scan_report(replace(SOUND, sites=(CountedSite(SiteKind.COMMIT_POINT, TESTED_CALL.site, (gap,)),)))
+    assert printed_ending(report)[2:4] == ["Why: GET /cart: v1. 2 is slow.", "Next: raise --timeout."]
+    assert report.reasons[0].text.endswith("v1. 2 is slow. Raise `--timeout`. That takes longer.")
+
+
+def test_an_explanation_without_parts_is_the_cause_as_a_whole_and_only_the_ending_shortens_it() -> None:
+    text = "it is slow. " + "Look at it. " * 40 + "Then scan again"
+    counted = CountedSite(SiteKind.COMMIT_POINT, TESTED_CALL.site, (SiteGap("slow", text),))
+    report = build_scan_report(replace(SOUND, sites=(counted,)))
+    assert report.ending.reason.startswith("Why: GET /cart: it is slow. Look at it. Look at it.")
+    assert_fits(printed_ending(report))
+    assert text in report.reasons[0].text
 
 
 def test_an_undecided_replay_says_what_it_could_not_test() -> None:

@@ -173,7 +173,7 @@ def test_an_unconfirmed_weakness_is_named_by_its_title_and_is_to_be_replayed_bef
 
 
 def test_the_advice_on_background_calls_allows_for_those_of_a_job_queue() -> None:
-    for text in (explain_gap(Gap.UNATTRIBUTED_CALL).text, TOO_RARE.explanation):
+    for text in (explain_gap(Gap.UNATTRIBUTED_CALL).text, TOO_RARE.text):
         assert "normal for a job queue's own calls" in text
         assert "a poller of yours" in text
 
@@ -219,6 +219,9 @@ def test_the_json_form_keeps_its_documented_fields() -> None:
         "replay",
         "accepted",
         "isNewlyAccepted",
+        "subjects",
+        "textParts",
+        "fixParts",
     }
     assert [cell["criticality"] for cell in document["matrix"]["rows"][0]["cells"]] == [
         "optional",
