@@ -246,12 +246,12 @@ def _check_table_options(table_run: TableRun, *, parallel: bool, resume: bool) -
 def _print_cell_notes(cells: Sequence[TableCell]) -> None:
     """Say whether the cell of a single experiment has changed or is accepted, and why a pass does not count."""
     from raftchaos.dependency_table.history_text import history_notes
-    from raftchaos.dependency_table.text import OUTCOME_LABELS, remarks
+    from raftchaos.dependency_table.text import remarks
     from raftchaos.experiments.table_cells import CellFinding
 
     for remark in remarks([cell for cell in cells if cell.finding is CellFinding.NOT_OBSERVED]):
         print_note(sanitize(f"{remark.subject}: {remark.text} {remark.advice}"))
-    for note in history_notes(cells, OUTCOME_LABELS):
+    for note in history_notes(cells):
         print_note(sanitize(note))
 
 

@@ -31,6 +31,7 @@ from raftchaos.api.handlers import (
     reports,
     scenarios,
     schedules,
+    suite_reports,
     suites,
     table,
     temporary_proxies,
@@ -70,6 +71,7 @@ _STATUS_QUERY: Final = {
     **_CONSISTENCY_QUERY,
 }
 _SUITE_RUNS_QUERY: Final = {"suite": "only the runs of the suite with this name", **_CONSISTENCY_QUERY}
+_SUITE_REPORT_QUERY: Final = {"format": "html (default), markdown, junit or json", **_CONSISTENCY_QUERY}
 _LIMIT_QUERY: Final = {"limit": f"the maximum number of results, 1 to {limits.MAX_PAGE_SIZE}"}
 _PAGE_QUERY: Final = {**_LIMIT_QUERY, "after": "the id of the last task on the previous page", **_CONSISTENCY_QUERY}
 _DISCOVERY_QUERY: Final = {
@@ -212,6 +214,14 @@ ROUTES: Final[tuple[Route, ...]] = (
         "POST", "/suite-runs", Role.OPERATOR, suites.submit_run, suite_types.SuiteRunView, body=suite_types.SuiteRunBody
     ),
     _api("GET", "/suite-runs/{id}", Role.VIEWER, suites.run, suite_types.SuiteRunView, query=_CONSISTENCY_QUERY),
+    _api(
+        "GET",
+        "/suite-runs/{id}/report",
+        Role.VIEWER,
+        suite_reports.report,
+        query=_SUITE_REPORT_QUERY,
+        media_type="text/html",
+    ),
     _api("POST", "/suite-runs/{id}/renew", Role.OPERATOR, suites.renew_run, suite_types.SuiteRunView),
     _api(
         "POST",

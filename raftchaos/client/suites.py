@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from raftchaos.client.base import ClientBase, path_segment, random_id
 from raftchaos.client.messages.cluster import RemovalResponse
+from raftchaos.client.transport import PREFIX, ApiRequest
 from raftchaos.common.identity.impersonation import Impersonation
 
 # The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
 if TYPE_CHECKING:
     from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView, SuiteView
+
+_REPORT_TIMEOUT_SECONDS: Final = 60.0
+"""A peer may collect the details of the tasks for 15 s, and then has to render them."""
 
 
 class SuiteCalls(ClientBase):
@@ -123,6 +127,17 @@ class SuiteCalls(ClientBase):
         from raftchaos.client.messages.suites import SuiteRunView
 
         return await self._get(f"/suite-runs/{path_segment(run_id)}", SuiteRunView, strong=strong, fresh=True)
+
+    async def suite_run_report(self, run_id: str, form: str = "html") -> str:
+        """Return the report of a suite run in a format: "html", "markdown", "junit" or "json"."""
+        query = {"format": form, "atLeast": str(self._transport.highest_seen_index)}
+        path = f"{PREFIX}/suite-runs/{path_segment(run_id)}/report"
+        text: str = await self._transport.call(
+            ApiRequest("GET", path, query, text=True),
+            attempt_timeout=_REPORT_TIMEOUT_SECONDS,
+            timeout=_REPORT_TIMEOUT_SECONDS,
+        )
+        return text
 
     async def renew_suite_run(self, run_id: str) -> SuiteRunView:
         """Renew the lease of an attended run, which is due every `SUITE_RENEWAL_SECONDS`, and return the run."""

@@ -5,5 +5,7 @@
 - `run` decides in which order the cells run, and which are skipped.
 - `suite_rules` decides what a suite run does next, and `suite_start` what it takes from earlier runs.
 - `suite_results` judges its tasks, `suite_outcome` counts its cells, and `suite_view` is what its reports show.
-- `text` and `history_text` word the table, and `formats` renders it as a report.
+- `summary` gives the share of cells that passed, its trend, the changes, and the failures by their harm.
+- `labels`, `text`, `history_text` and `summary_text` word the table and that summary.
+- `formats` renders a suite run as a report, which `document` builds for people and `junit` for CI servers.
 """

@@ -17,6 +17,7 @@ from raftchaos.cluster.state.cells import CellResult
 from raftchaos.common.schema.reason import BaseReason, code_of
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.execution import (
     DependencyStayedDown,
     ErrorsDoNotApply,
@@ -33,8 +34,16 @@ from raftchaos.experiments.reasons.steady_state import (
 )
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
-from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, PastResult, TableCell
-from raftchaos.measurements.probe_failures import SequenceFailed, SlowResponse
+from raftchaos.experiments.table_cells import (
+    CellFinding,
+    CellOutcome,
+    CellPosition,
+    FaultKind,
+    Harm,
+    PastResult,
+    TableCell,
+)
+from raftchaos.measurements.probe_failures import ProbeFailure, SequenceFailed, SlowResponse
 from raftchaos.probes.catalog import probe_traits
 from raftchaos.probes.catalog.base import EvidenceSource, SampleKind
 from raftchaos.probes.spec.resolved import SourcePolicy
@@ -55,6 +64,11 @@ _OUTCOMES: Final = {
     ServiceResult.RESUMED: CellOutcome.RESUMED,
     ServiceResult.NOT_RECOVERED: CellOutcome.NOT_RECOVERED,
     ServiceResult.UNKNOWN: CellOutcome.UNKNOWN,
+}
+_OBSERVED_HARMS: Final = {
+    ServiceCause.CRASHED: Harm.CRASHED,
+    ServiceCause.UNRELATED_ROUTE_SUFFERED: Harm.OTHER_ROUTES,
+    ServiceCause.REQUESTS_HUNG: Harm.HUNG,
 }
 _SIGNS_OF_STOPPED_WORK: Final = (
     ServiceCause.WORK_NOT_SEEN,
@@ -122,6 +136,8 @@ def judge_cell(position: CellPosition, report: TaskReport) -> TableCell:
         has_redirect_errors=_has_switch_errors(report),
         advice=_advice(report, outcome),
         restarts=observed.restarts if observed else 0,
+        requests=_requests(report),
+        observed_harm=_OBSERVED_HARMS.get(observed.cause) if observed and observed.is_failure else None,
         has_unchecked_work=_has_unchecked_work(position, report, outcome),
         inapplicable_step=next((reason.text for reason in task.reasons if reason.is_of(ErrorsDoNotApply)), None),
         outage_seconds=_outage_seconds(position, report),
@@ -134,6 +150,24 @@ def _has_reason(report: TaskReport, reason_type: type[BaseReason]) -> bool:
 
 def _observed(report: TaskReport) -> ObservedService | None:
     return report.task.service.observed if report.task.service else None
+
+
+def _requests(report: TaskReport) -> RequestCounts | None:
+    """Return the counts of the real clients, or of the experiment's own requests if those show more harm.
+
+    The `service` probe cannot read TLS. In plain HTTP it also sees the experiment's requests, so a sum would be wrong.
+    """
+    own_requests = RequestCounts()
+    for client in report.clients:
+        for period, totals in client.periods.items():
+            if client.request and period != "before":
+                late = sum(kind.count for kind in totals.most_frequent_failures if _is_slow(kind.failure))
+                own_requests = own_requests.plus(RequestCounts(totals.requests, totals.failed - late, late))
+    observed = _observed(report)
+    candidates = [
+        counts for counts in (observed.requests if observed else None, own_requests) if counts and counts.total
+    ]
+    return max(candidates, key=lambda counts: counts.bad, default=None)
 
 
 def _nodes_of_service(report: TaskReport) -> tuple[str, ...]:
@@ -221,8 +255,11 @@ def _why_unknown(report: TaskReport) -> CellFinding:
 def _was_only_slow(report: TaskReport) -> bool:
     """Return whether checks failed, and all of them got the right response too late."""
     failures = [reported.failure for probe in report.probes for reported in probe.failures]
-    causes = [failure.cause if isinstance(failure, SequenceFailed) else failure for failure in failures]
-    return bool(causes) and all(isinstance(cause, SlowResponse) for cause in causes)
+    return bool(failures) and all(map(_is_slow, failures))
+
+
+def _is_slow(failure: ProbeFailure) -> bool:
+    return isinstance(failure.cause if isinstance(failure, SequenceFailed) else failure, SlowResponse)
 
 
 def _has_switch_errors(report: TaskReport) -> bool:

@@ -1,72 +1,42 @@
-"""Render the dependency table, followed by the reports of its experiments, in each format."""
+"""Render a suite run in each format: its summary, its table, and then the reports of its experiments."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
-from msgspec.structs import replace
+import msgspec
 
-from raftchaos.dependency_table import text
+from raftchaos.client.messages.suites import SuiteRunView
+from raftchaos.dependency_table.document import run_document
+from raftchaos.dependency_table.junit import run_suites
+from raftchaos.dependency_table.suite_view import view_of_cells
 from raftchaos.experiments.table_cells import TableCell
-from raftchaos.reports.document import BulletList, Document, Section, Span, Strong, Text, with_code_spans
-from raftchaos.reports.junit import STATUS_BY_VERDICT, Case, Result, Status, Suite
 from raftchaos.reports.writers import render_format
-from raftchaos.verdicts.report.document import experiment_section
-from raftchaos.verdicts.report.junit import MissingReport, experiment_suite
+from raftchaos.verdicts.report.junit import MissingReport
 from raftchaos.verdicts.results.report import FORMAT_VERSION, TaskReport
 
 
-def render(cells: Sequence[TableCell], reports: Sequence[TaskReport | MissingReport], form: str) -> str:
-    """Return one document in the format named `form`, a key of `raftchaos.reports.formats.FORMATS`."""
-    task_reports = [report for report in reports if isinstance(report, TaskReport)]
+def render_suite_run(view: SuiteRunView, form: str, reports: Sequence[TaskReport] = ()) -> str:
+    """Return one document in the format named `form`, a key of `raftchaos.reports.formats.FORMATS`.
+
+    `reports` add the details of the run's tasks. The summary and the table need none of them.
+    """
     return render_format(
         form,
-        build_data=lambda: {"formatVersion": FORMAT_VERSION, "matrix": cells, "reports": task_reports},
-        build_document=lambda: _document(cells, task_reports),
-        build_suites=lambda: [_table_suite(cells), *(_suite_of(report, cells) for report in reports)],
+        build_data=lambda: _data(view, reports),
+        build_document=lambda: run_document(view, reports),
+        build_suites=lambda: run_suites(view, reports),
     )
 
 
-def _document(cells: Sequence[TableCell], reports: Sequence[TaskReport]) -> Document:
-    remarks: list[Text] = [
-        (Strong(remark.subject), f": {remark.text} ", Span(with_code_spans(remark.advice), "advice"))
-        for remark in text.remarks(cells)
-    ]
-    sections = [
-        Section("Results", text.build_table(cells).as_blocks()),
-        Section("What to do", [BulletList(remarks, "spots")]),
-        *map(experiment_section, reports),
-    ]
-    return Document(subject=text.TITLE, kind="Chaos experiments", sections=sections)
+def render(cells: Sequence[TableCell], reports: Sequence[TaskReport | MissingReport], form: str) -> str:
+    """Return the document for cells that no suite run has tested."""
+    task_reports = [report for report in reports if isinstance(report, TaskReport)]
+    return render_suite_run(view_of_cells(cells, task_reports), form, task_reports)
 
 
-def _suite_of(report: TaskReport | MissingReport, cells: Sequence[TableCell]) -> Suite:
-    """Return the suite of an experiment. What does not decide the exit code is skipped, so as not to fail a build."""
-    suite = experiment_suite(report)
-    if isinstance(report, MissingReport) or not any(
-        cell.task == report.task.id and (cell.is_accepted_failure or not cell.is_applicable) for cell in cells
-    ):
-        return suite
-    cases = [
-        case
-        if case.result.status is Status.PASSED
-        else replace(case, result=Result(Status.SKIPPED, case.result.message))
-        for case in suite.cases
-    ]
-    return replace(suite, cases=cases)
-
-
-def _table_suite(cells: Sequence[TableCell]) -> Suite:
-    cases = []
-    lines = []
-    for cell in cells:
-        subject = text.cell_subject(cell.position)
-        remark = text.remark_on(cell)
-        message = text.describe_outcome(cell) if remark is None else f"{remark.text} {remark.advice}"
-        status = Status.SKIPPED if cell.verdict is None or not cell.is_applicable else STATUS_BY_VERDICT[cell.verdict]
-        if cell.is_accepted_failure:
-            status = Status.SKIPPED
-            message = f"accepted ({cell.acceptance}): {message}"
-        cases.append(Case(subject, cell.position.service, Result(status, message)))
-        lines.append(f"{subject}: {message}")
-    return Suite(name="dependencies", cases=cases, output_lines=[*lines, *text.build_table(cells).notes])
+def _data(view: SuiteRunView, reports: Sequence[TaskReport]) -> dict[str, Any]:
+    run = msgspec.to_builtins(view)
+    cells = run.pop("cells")
+    return {"formatVersion": FORMAT_VERSION, "suiteRun": run, "matrix": cells, "reports": reports}

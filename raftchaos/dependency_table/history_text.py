@@ -3,25 +3,39 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
-from typing import Final
 
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.table_cells import CellOutcome, PastResult, TableCell
-
-ACCEPTED_MARK: Final = "~"
-CHANGED_MARK: Final = "*"
+from raftchaos.dependency_table.labels import ACCEPTED_MARK, CHANGED_MARK, outcome_words, past_words
+from raftchaos.experiments.table_cells import PastResult, TableCell
 
 
-def history_notes(cells: Sequence[TableCell], labels: Mapping[CellOutcome, str]) -> list[str]:
-    """Return the notes that explain the marks, and why cells did not run. `labels` has the words for the outcomes."""
-    notes = []
-    for cell in cells:
-        if cell.earlier is not None and cell.has_changed:
-            notes.append(f"{CHANGED_MARK} {cell.experiment} has changed: {_past_text(cell.earlier, labels)}.")
-        elif cell.earlier is not None and cell.earlier.verdict is Verdict.FAILED and not cell.is_conclusive:
-            notes.append(f"{cell.experiment} was not tested again: {_past_text(cell.earlier, labels)}.")
+def history_notes(cells: Sequence[TableCell]) -> list[str]:
+    """Return the changes and the `status_notes` of cells that are shown without a summary."""
+    changes = [
+        f"{CHANGED_MARK} {cell.experiment} has changed: {describe_change(cell, cell.earlier)}."
+        for cell in cells
+        if cell.earlier is not None and cell.has_changed
+    ]
+    return [*changes, *status_notes(cells)]
+
+
+def describe_change(cell: TableCell, earlier: PastResult) -> str:
+    """Return a clause with the present and the earlier result of a cell."""
+    present = outcome_words(cell)
+    if cell.is_conclusive:
+        present = _with_verdict(cell.verdict, present)
+    return f"now {present}; {_past_text(earlier)}"
+
+
+def status_notes(cells: Sequence[TableCell]) -> list[str]:
+    """Return the notes on earlier and accepted failures, and on why cells did not run."""
+    notes = [
+        f"{cell.experiment} was not tested again: {_past_text(cell.earlier)}."
+        for cell in cells
+        if cell.earlier is not None and cell.earlier.verdict is Verdict.FAILED and cell.verdict is None
+    ]
     if any(map(_passes_after_failure, cells)):
         notes.append("One pass does not show that a failure is fixed: some, such as a lost job, depend on timing.")
     for cell in cells:
@@ -38,13 +52,15 @@ def history_notes(cells: Sequence[TableCell], labels: Mapping[CellOutcome, str])
     return notes
 
 
-def _past_text(result: PastResult, labels: Mapping[CellOutcome, str]) -> str:
+def _past_text(result: PastResult) -> str:
     ended = datetime.fromtimestamp(result.ended_ms / 1000, UTC)
-    label = labels[result.outcome]
-    if result.verdict is Verdict.FAILED and result.outcome in (CellOutcome.RESUMED, CellOutcome.DEGRADED):
-        # The cause of such a failure, for example lost jobs, is not a part of the outcome.
-        return f"on {ended:%Y-%m-%d at %H:%M} UTC, it failed, although the service {label} (task {result.task})"
-    return f'on {ended:%Y-%m-%d at %H:%M} UTC, it {result.verdict} with "{label}"'
+    text = f"on {ended:%Y-%m-%d at %H:%M} UTC, it {_with_verdict(result.verdict, past_words(result))}"
+    # Only the task still knows the cause of a failure, such as lost jobs.
+    return f"{text}, in the task {result.task}" if result.verdict is Verdict.FAILED else text
+
+
+def _with_verdict(verdict: Verdict | None, words: str) -> str:
+    return words if words == verdict else f"{verdict} ({words})"
 
 
 def _passes_after_failure(cell: TableCell) -> bool:

@@ -18,7 +18,7 @@ from raftchaos.dependency_table.cells import past_result, position_of
 from raftchaos.dependency_table.suite_results import judged_cell
 from raftchaos.dependency_table.suite_rules import find_blockers, is_gone, pending_entries
 from raftchaos.experiments.suites import StopReason, SuiteCounts, SuiteOutcome
-from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, TableCell
+from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, CellStatus, TableCell
 
 _PASSED: Final = EXIT_CODES[Verdict.PASSED]
 _INCOMPLETE: Final = EXIT_CODES[Verdict.INCONCLUSIVE]
@@ -64,27 +64,20 @@ def _cell_without_report(entry: SuiteEntry, position: CellPosition) -> TableCell
 
 def count_cells(cells: Sequence[TableCell], untested_count: int = 0) -> SuiteCounts:
     """Return the number of cells with each kind of result."""
-    counts = Counter(map(_count_name, cells))
-    changes = Counter((cell.earlier.verdict, _count_name(cell)) for cell in cells if cell.earlier is not None)
+    counts = Counter(cell.status for cell in cells)
+    changes = Counter((cell.earlier.verdict, cell.status) for cell in cells if cell.earlier is not None)
     return SuiteCounts(
-        **counts,
-        newly_failed=changes[Verdict.PASSED, "failed"],
-        newly_passed=changes[Verdict.FAILED, "passed"],
+        passed=counts[CellStatus.PASSED],
+        failed=counts[CellStatus.FAILED],
+        accepted=counts[CellStatus.ACCEPTED],
+        could_not_tell=counts[CellStatus.COULD_NOT_TELL],
+        not_applicable=counts[CellStatus.DOES_NOT_APPLY],
+        not_run=counts[CellStatus.NOT_RUN],
+        gone=counts[CellStatus.GONE],
+        newly_failed=changes[Verdict.PASSED, CellStatus.FAILED],
+        newly_passed=changes[Verdict.FAILED, CellStatus.PASSED],
         untested=untested_count,
     )
-
-
-def _count_name(cell: TableCell) -> str:
-    """Return the field of `SuiteCounts` that counts a cell."""
-    if cell.outcome is CellOutcome.NOT_TESTED:
-        return "gone" if cell.is_gone else "not_run"
-    if not cell.is_applicable:
-        return "not_applicable"
-    if not cell.is_conclusive:
-        return "could_not_tell"
-    if cell.verdict is Verdict.PASSED:
-        return "passed"
-    return "accepted" if cell.is_accepted_failure else "failed"
 
 
 def run_counts(run: SuiteRun) -> SuiteCounts:

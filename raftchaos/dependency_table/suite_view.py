@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from msgspec.structs import asdict
+
 from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteProgress, SuiteRunRow, SuiteRunView
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun
-from raftchaos.dependency_table.suite_outcome import run_cells, run_counts
+from raftchaos.common.verdict import EXIT_CODES, Verdict
+from raftchaos.dependency_table.suite_outcome import count_cells, run_cells, run_counts
 from raftchaos.dependency_table.suite_rules import next_attempt, overlapping_task, pending_entries
+from raftchaos.dependency_table.summary import summarize
+from raftchaos.experiments.statuses import exit_code
 from raftchaos.experiments.suites import SuiteRunStatus
+from raftchaos.experiments.table_cells import TableCell
+from raftchaos.verdicts.results.report import TaskReport
 
 
 def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
@@ -15,6 +24,7 @@ def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
     cells = run_cells(run)
     names_with_cells = {cell.experiment for cell in cells}
     comparison = run.comparison or Comparison()
+    earlier_runs = _earlier_rows(state, run)
     return SuiteRunView(
         id=run.id,
         suite=run.name,
@@ -29,13 +39,10 @@ def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
         is_attended=run.options.is_attended,
         window_ends_ms=run.window_ends_ms,
         progress=_progress(state, run, now_ms) if run.outcome is None else None,
+        summary=summarize(_row(run), cells, earlier_runs),
         has_details=bool(run.entries),
         cells=tuple(cells),
-        other_experiments=tuple(
-            OtherExperiment(experiment=entry.experiment, task=_latest_task(entry), error=entry.refusal)
-            for entry in run.entries
-            if entry.experiment not in names_with_cells
-        ),
+        other_experiments=tuple(_other(entry) for entry in run.entries if entry.experiment not in names_with_cells),
         restarts=_restarts(run),
         is_compared=run.comparison is not None,
         covers_system=run.covers_system,
@@ -43,7 +50,52 @@ def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
         gone=comparison.gone,
         resumed_run=run.resumed_run,
         kept_count=sum(entry.result is not None and entry.attempts == 0 for entry in run.entries),
-        earlier_runs=_earlier_rows(state, run),
+        earlier_runs=earlier_runs,
+    )
+
+
+def view_of_cells(cells: Sequence[TableCell], reports: Sequence[TaskReport] = ()) -> SuiteRunView:
+    """Return the view of cells that a command has run by itself, and of the other tasks among `reports`."""
+    counts = count_cells(cells)
+    tasks = [report.task for report in reports]
+    is_complete = counts.passed + counts.accepted == counts.applicable
+    verdict = Verdict.FAILED if counts.failed else Verdict.PASSED if is_complete else Verdict.INCONCLUSIVE
+    row = SuiteRunRow(
+        id="",
+        suite="Dependencies against faults",
+        status=SuiteRunStatus.FINISHED,
+        stop_reason=None,
+        submitted_ms=min((task.submitted_ms for task in tasks), default=0),
+        ended_ms=max((task.ended_ms for task in tasks), default=None),
+        counts=counts,
+        exit_code=EXIT_CODES[verdict],
+    )
+    names_with_cells = {cell.experiment for cell in cells}
+    return SuiteRunView(
+        **asdict(row),
+        submitted_by="",
+        is_scheduled=False,
+        is_attended=True,
+        window_ends_ms=None,
+        progress=None,
+        summary=summarize(row, cells),
+        has_details=True,
+        cells=tuple(cells),
+        other_experiments=tuple(
+            OtherExperiment(
+                experiment=task.name, task=task.id, exit_code=exit_code(task.status, task.verdict), error=None
+            )
+            for task in tasks
+            if task.name not in names_with_cells
+        ),
+        restarts=(),
+        is_compared=False,
+        covers_system=False,
+        untested=(),
+        gone=(),
+        resumed_run=None,
+        kept_count=0,
+        earlier_runs=(),
     )
 
 
@@ -77,8 +129,14 @@ def _earlier_rows(state: ClusterState, run: SuiteRun) -> tuple[SuiteRunRow, ...]
     return tuple(_row(other) for other in earlier_runs if other.id not in resumed_ids)
 
 
-def _latest_task(entry: SuiteEntry) -> str | None:
-    return None if entry.result is None else entry.result.task
+def _other(entry: SuiteEntry) -> OtherExperiment:
+    result = entry.result
+    return OtherExperiment(
+        experiment=entry.experiment,
+        task=None if result is None else result.task,
+        exit_code=None if result is None else result.exit_code,
+        error=entry.refusal,
+    )
 
 
 def _restarts(run: SuiteRun) -> tuple[RestartView, ...]:

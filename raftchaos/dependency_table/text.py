@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, assert_never
 
 from raftchaos.common.text import format_names
 from raftchaos.common.verdict import Verdict
-from raftchaos.dependency_table.history_text import ACCEPTED_MARK, CHANGED_MARK, history_notes
-from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
+from raftchaos.dependency_table.history_text import status_notes
+from raftchaos.dependency_table.labels import CHANGED_MARK, cell_label, outcome_words
+from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, CellStatus, FaultKind, TableCell
 from raftchaos.reports import fixes
-from raftchaos.verdicts.report.tables import Table
+from raftchaos.verdicts.wording.service_sentences import describe_requests
 
 TITLE: Final = "Dependencies against faults"
-OUTCOME_LABELS: Final = {
-    CellOutcome.SURVIVED: "survived",
-    CellOutcome.DEGRADED: "degraded and recovered",
-    CellOutcome.RESUMED: "resumed",
-    CellOutcome.NOT_RECOVERED: "did not recover",
-    CellOutcome.UNKNOWN: "could not tell",
-    CellOutcome.NOT_APPLICABLE: "does not apply",
-    CellOutcome.NOT_TESTED: "not run",
-}
 EVENT_LABELS: Final = {
     FaultKind.SLOW: "slow",
     FaultKind.ERRORS: "errors",
@@ -54,48 +47,41 @@ class Remark(NamedTuple):
     advice: str
 
 
-def build_table(cells: Sequence[TableCell]) -> Table:
+class DependencyTable(NamedTuple):
+    """The table in plain text. Each row begins with its name."""
+
+    headers: list[str]
+    rows: list[list[str]]
+    statuses: list[list[CellStatus | None]]
+    """The status for each text of `rows`, or None where that is no cell."""
+    notes: list[str]
+    """Sentences that belong below the table."""
+
+
+def build_table(cells: Sequence[TableCell]) -> DependencyTable:
     """Return a row for each dependency and then for the service's own instance, and a column for each event."""
     subjects = {(cell.position.service, cell.position.dependency) for cell in cells}
     faults = [fault for fault in FaultKind if any(cell.position.fault is fault for cell in cells)]
+    cells_at = defaultdict(list)
+    for cell in cells:
+        cells_at[cell.position].append(cell)
     rows = []
+    statuses = []
     for service, dependency in sorted(subjects, key=lambda subject: (subject[0], subject[1] is None, subject[1])):
-        labels = [_label_at(CellPosition(service, dependency, fault), cells) for fault in faults]
+        places = [cells_at[CellPosition(service, dependency, fault)] for fault in faults]
+        labels = ["; ".join(map(cell_label, place)) or NO_EXPERIMENT for place in places]
         rows.append([_row_name(service, dependency), *labels])
-    return Table(["dependency", *(EVENT_LABELS[fault] for fault in faults)], rows, _notes(cells))
+        statuses.append([None, *map(_most_urgent_status, places)])
+    return DependencyTable(["dependency", *(EVENT_LABELS[fault] for fault in faults)], rows, statuses, _notes(cells))
 
 
 def _row_name(service: str, dependency: str | None) -> str:
     return f"{service}: {_INSTANCE_LABEL}" if dependency is None else f"{service} → {dependency}"
 
 
-def _label_at(position: CellPosition, cells: Sequence[TableCell]) -> str:
-    labels = [cell_label(cell) for cell in cells if cell.position == position]
-    return "; ".join(labels) or NO_EXPERIMENT
-
-
-def cell_label(cell: TableCell) -> str:
-    """Return what happened in a cell, with marks if it has failed or changed."""
-    label = describe_outcome(cell)
-    if cell.has_changed:
-        label += CHANGED_MARK
-    if cell.is_accepted_failure:
-        return f"{ACCEPTED_MARK} {label}"
-    return f"✗ {label}" if cell.verdict is Verdict.FAILED else label
-
-
-def describe_outcome(cell: TableCell) -> str:
-    """Return the outcome of a cell with what qualifies it, such as "resumed, restarted (65 s)"."""
-    label = OUTCOME_LABELS[cell.outcome]
-    if cell.outcome is CellOutcome.UNKNOWN and cell.finding is CellFinding.REQUESTS_FAILED:
-        label = "degraded, recovery unknown"
-    if cell.finding is CellFinding.LOST_WRITES:
-        label += ", failed audit"
-    if cell.restarts:
-        label += ", restarted"
-    if cell.outage_seconds is not None:
-        label += f" ({cell.outage_seconds:g} s)"
-    return label
+def _most_urgent_status(cells: Sequence[TableCell]) -> CellStatus | None:
+    """Return the status of a place in the table, which several experiments may share."""
+    return min((cell.status for cell in cells), key=list(CellStatus).index, default=None)
 
 
 def cell_subject(position: CellPosition) -> str:
@@ -109,14 +95,12 @@ def _list_cells(cells: Sequence[TableCell]) -> str:
 
 
 def _notes(cells: Sequence[TableCell]) -> list[str]:
-    verdicts = [cell.verdict for cell in cells if cell.is_applicable]
-    counts = [
-        f"{verdicts.count(verdict)} {verdict or 'not run'}" for verdict in (*Verdict, None) if verdict in verdicts
-    ]
-    if len(verdicts) < len(cells):
-        counts.append(f"{len(cells) - len(verdicts)} did not apply")
-    notes = [f"Experiments: {', '.join(counts)}. Only the requests and the work that occurred meanwhile were judged."]
-    notes += history_notes(cells, OUTCOME_LABELS)
+    notes = ["Only the requests and the work that occurred meanwhile were judged."]
+    if any(cell.requests is not None and cell.requests.bad for cell in cells):
+        notes[0] += " The counts are of the requests that failed or were late."
+    if any(cell.has_changed for cell in cells):
+        notes.append(f"A {CHANGED_MARK} marks a cell that has changed.")
+    notes += status_notes(cells)
     if _has_gaps(cells):
         notes.append(
             f"A {NO_EXPERIMENT} was not tested, because it has no experiment. `init` says why it leaves one out."
@@ -163,7 +147,9 @@ def remark_on(cell: TableCell) -> Remark | None:
     if cell.position.fault is FaultKind.NEW_ADDRESS and cell.outcome is CellOutcome.NOT_RECOVERED:
         advice += f" {fixes.resolve_again(cell.position.dependency or 'the dependency')}"
     explanation = _EXPLANATIONS.get(cell.finding, cell.explanation)
-    return Remark(cell_subject(cell.position), f"{cell_label(cell)}: {explanation}.", advice)
+    outcome = outcome_words(cell) if explanation is None else f"{outcome_words(cell)}: {explanation}"
+    sentences = (f"{outcome}.", describe_requests(cell.requests))
+    return Remark(cell_subject(cell.position), " ".join(filter(None, sentences)), advice)
 
 
 def _advice(cell: TableCell) -> str | None:  # noqa: C901 - one flat case for each finding

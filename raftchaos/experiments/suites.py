@@ -115,6 +115,11 @@ class StopReason(StrEnum):
     """The cluster was restored from a backup in which the run was unfinished."""
 
 
+def counts_in_trend(stop_reason: StopReason | None) -> bool:
+    """Return whether the share of a run's cells that passed says more about the system than about an interruption."""
+    return stop_reason in (None, StopReason.OUT_OF_TIME)
+
+
 class SuiteCounts(ApiObject, frozen=True, kw_only=True):
     """The cells of a suite run by their result. The first seven fields add up to the number of cells."""
 
@@ -137,6 +142,11 @@ class SuiteCounts(ApiObject, frozen=True, kw_only=True):
     def applicable(self) -> int:
         """The number of cells whose event can happen to a service that runs, whether or not they have a result."""
         return self.passed + self.failed + self.accepted + self.could_not_tell + self.not_run
+
+    @property
+    def passed_share(self) -> float | None:
+        """The share of the applicable cells that passed, or None if no cell applies."""
+        return self.passed / self.applicable if self.applicable else None
 
 
 class SuiteOutcome(ApiObject, frozen=True):

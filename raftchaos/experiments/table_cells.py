@@ -13,6 +13,7 @@ from typing import Final, Self
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.api_body import ApiObject
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.probe_summaries import RequestCounts
 
 SERVICE_ANNOTATION: Final = "raftchaos.io/service"
 DEPENDENCY_ANNOTATION: Final = "raftchaos.io/dependency"
@@ -121,6 +122,44 @@ _FINDINGS_WITHOUT_RESULT: Final = frozenset(
 """With one of these, the verdict `failed` stems from a fault that was not reverted, and not from the service."""
 
 
+class CellStatus(StrEnum):
+    """How a cell counts in its run, which also decides its color. The most urgent status comes first."""
+
+    FAILED = "failed"
+    ACCEPTED = "accepted"
+    """The cell has failed, and the experiment's file accepts that."""
+    COULD_NOT_TELL = "couldNotTell"
+    NOT_RUN = "notRun"
+    GONE = "gone"
+    PASSED = "passed"
+    DOES_NOT_APPLY = "doesNotApply"
+
+
+class Harm(StrEnum):
+    """The worst that happened in a cell that has failed. The greatest harm comes first."""
+
+    STAYED_BROKEN = "stayedBroken"
+    """The service is out of order until somebody repairs it."""
+    LOST_WRITES = "lostWrites"
+    STUCK_UNDER_FAULT = "stuckUnderFault"
+    """The service was out of order until the fault was reverted, which a real failover never is."""
+    CRASHED = "crashed"
+    RECOVERED_LATE = "recoveredLate"
+    OTHER_ROUTES = "otherRoutes"
+    """Requests that do not need the dependency failed or were late."""
+    HUNG = "hung"
+    OTHER = "other"
+    """The service broke any other condition, such as that an optional dependency causes no errors."""
+
+
+_HARM_OF_FINDINGS: Final[Mapping[CellFinding | None, Harm]] = {
+    CellFinding.STAYED_BROKEN: Harm.STAYED_BROKEN,
+    CellFinding.LOST_WRITES: Harm.LOST_WRITES,
+    CellFinding.STUCK_UNDER_FAULT: Harm.STUCK_UNDER_FAULT,
+    CellFinding.RECOVERED_LATE: Harm.RECOVERED_LATE,
+}
+
+
 class PastResult(ApiObject, frozen=True):
     """A result of a cell that the cluster has kept."""
 
@@ -150,6 +189,10 @@ class TableCell(ApiObject, frozen=True, kw_only=True):
     """What the experiment's own report advises for the cause of a failure, a restart, or a lack of evidence."""
     restarts: int = 0
     """How often a process of the service exited and was replaced."""
+    requests: RequestCounts | None = None
+    """The requests of real clients since the first fault, or those of the experiment if more of them were bad."""
+    observed_harm: Harm | None = None
+    """The harm that the `service` probe saw under the faults, if that has failed the experiment."""
     has_unchecked_work: bool = False
     """Whether the service uses the dependency outside of requests, and no audit has looked for lost jobs."""
     inapplicable_step: str | None = None
@@ -196,6 +239,27 @@ class TableCell(ApiObject, frozen=True, kw_only=True):
     def is_accepted_failure(self) -> bool:
         """Whether the service has failed, and the experiment's file accepts that."""
         return self.acceptance is not None and self.verdict is Verdict.FAILED and self.is_conclusive
+
+    @property
+    def status(self) -> CellStatus:
+        """How the cell counts in its run."""
+        if self.outcome is CellOutcome.NOT_TESTED:
+            return CellStatus.GONE if self.is_gone else CellStatus.NOT_RUN
+        if not self.is_applicable:
+            return CellStatus.DOES_NOT_APPLY
+        if not self.is_conclusive:
+            return CellStatus.COULD_NOT_TELL
+        if self.verdict is Verdict.PASSED:
+            return CellStatus.PASSED
+        return CellStatus.ACCEPTED if self.is_accepted_failure else CellStatus.FAILED
+
+    @property
+    def harm(self) -> Harm | None:
+        """The worst that happened, or None unless the service has failed."""
+        if self.status not in (CellStatus.FAILED, CellStatus.ACCEPTED):
+            return None
+        harms = (_HARM_OF_FINDINGS.get(self.finding), self.observed_harm, Harm.OTHER)
+        return next(harm for harm in Harm if harm in harms)
 
     @property
     def has_changed(self) -> bool:

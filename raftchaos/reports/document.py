@@ -52,7 +52,7 @@ class Figure(Struct, frozen=True):
     """A drawing that only HTML can show, either as a block or within a line."""
 
     markup: Markup
-    alternative: CodeBlock | None = None
+    alternative: CodeBlock | Paragraph | None = None
     """What Markdown shows in the place of a figure that is a block."""
 
 
@@ -74,12 +74,13 @@ class CodeBlock(Struct, frozen=True):
 
 
 class BulletList(Struct, frozen=True):
-    """An unordered list."""
+    """A list."""
 
     items: Sequence[Text]
     css_class: str | None = None
     max_open_items: int | None = None
     """HTML folds the items after this many."""
+    is_numbered: bool = False
 
 
 class Table(Struct, frozen=True):

@@ -116,7 +116,7 @@ def _bullet_list(bullets: model.BulletList) -> Markup:
     open_items = items[: bullets.max_open_items]
     further_items = items[len(open_items) :]
     return join(
-        _unless_empty("ul", join(*open_items), bullets.css_class),
+        _unless_empty("ol" if bullets.is_numbered else "ul", join(*open_items), bullets.css_class),
         _folded(f"{len(further_items)} more", _unless_empty("ul", join(*further_items), bullets.css_class)),
     )
 

@@ -38,6 +38,8 @@ def _block(block: model.Block, level: int) -> str:
         case model.CodeBlock():
             fence = _delimiter(block.text).ljust(_MIN_FENCE_LENGTH, "`")
             return "\n".join([fence, *block.text.splitlines(), fence]) if block.text else ""
+        case model.BulletList(is_numbered=True):
+            return "\n".join(f"{number}. {_line(item)}" for number, item in enumerate(block.items, start=1))
         case model.BulletList():
             return "\n".join(f"- {_line(item)}" for item in block.items)
         case model.Table():

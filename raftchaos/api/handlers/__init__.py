@@ -11,7 +11,7 @@ before the handler runs. The first paragraph of a handler's docstring is publish
 - `objectives` lists, saves and removes objectives.
 - `discovery` finds the services of the nodes and their dependencies.
 - `schedules` manages schedules and freezes (periods in which no task is accepted).
-- `suites` manages suites and their runs.
+- `suites` manages suites and their runs, and `suite_reports` renders the report of a run.
 - `access` manages tokens, client certificates and certificate authorities.
 - `analytics` passes queries to the analyst, the child process that records and analyzes metrics.
 - `reports` builds the report of a task from the records of all nodes.

@@ -34,7 +34,7 @@ from raftchaos.verdicts.results.tasks import TaskView
 MAX_PEER_FINDINGS: Final = 2_100
 """The maximum number of anomalies or insights (predictions) in one response. Each peer stores at most 2,000."""
 LOGGER = logging.getLogger(__name__)
-_PAGE_HEADERS: Final = {  # The rest of the content security policy is in the HTML itself.
+PAGE_HEADERS: Final = {  # The rest of the content security policy is in the HTML itself.
     "Content-Security-Policy": "frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",
     "Cache-Control": "no-store",
@@ -51,7 +51,7 @@ async def page(context: Context, request: web.Request) -> web.StreamResponse:
     text = await WORKER_THREAD_BUDGET.run_in_thread(
         caller_queue_class(), partial(render_reports, form="html"), await _build_report(context, request)
     )
-    return web.Response(text=text, content_type="text/html", headers=_PAGE_HEADERS)
+    return web.Response(text=text, content_type="text/html", headers=PAGE_HEADERS)
 
 
 async def moved_metrics(context: Context, request: web.Request) -> web.StreamResponse:

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from raftchaos.client.messages.schedules import FiringView
+from raftchaos.client.messages.suite_summary import SuiteSummary
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Reason
 from raftchaos.experiments.suites import (
@@ -117,6 +118,8 @@ class OtherExperiment(ApiObject, frozen=True, kw_only=True):
     experiment: str
     task: str | None
     """Its latest finished task, or null if it has not run."""
+    exit_code: int | None = None
+    """The exit code of a command that has waited for only that task."""
     error: str | None
     """Why the cluster refused it."""
 
@@ -152,6 +155,7 @@ class SuiteRunView(ApiResponse, frozen=True, kw_only=True):
     window_ends_ms: int | None
     progress: SuiteProgress | None
     """Null once the run has finished."""
+    summary: SuiteSummary
     has_details: bool
     """False for an old run of which only the counts are kept. Its lists are empty."""
     cells: tuple[TableCell, ...]

@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.cli.views.output import render
-from raftchaos.cli.views.table import MAX_WIDTH, table_lines, table_parts
+from raftchaos.cli.views.table import MAX_WIDTH, suite_run_parts, table_lines
 from raftchaos.common.verdict import Verdict
 from raftchaos.dependency_table.text import build_table
 from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
+from tests.support.report.suite_runs import WEEKLY_RUN, view_of
 
 
 def failed_row(dependency: str, outcome: CellOutcome, restarts: int = 0) -> list[TableCell]:
@@ -33,14 +34,14 @@ def test_seven_columns_fit_and_no_name_is_split(dependency: str, outcome: CellOu
     lines = table_lines(build_table(failed_row(dependency, outcome, restarts=1)), MAX_WIDTH)
     assert lines is not None
     assert max(map(len, lines)) <= MAX_WIDTH
-    assert lines[0].startswith(" dependency  ")
+    assert lines[0].plain.startswith(" dependency  ")
     assert any(f"worker → {dependency}" in line for line in lines)
 
 
 def test_labels_are_wrapped_only_if_necessary() -> None:
     lines = table_lines(build_table(failed_row("db", CellOutcome.NOT_RECOVERED)[:2]), MAX_WIDTH)
     assert lines is not None
-    assert lines[2:] == [" worker → db  ✗ did not recover  ✗ did not recover"]
+    assert [line.plain for line in lines[2:]] == [" worker → db  ✗ did not recover  ✗ did not recover"]
 
 
 def test_a_narrow_terminal_gets_no_columns() -> None:
@@ -48,5 +49,32 @@ def test_a_narrow_terminal_gets_no_columns() -> None:
 
 
 def test_a_failure_shares_a_line_with_its_dependency(capsys: pytest.CaptureFixture[str]) -> None:
-    render(*table_parts(failed_row("[red]store", CellOutcome.NOT_RECOVERED)))
-    assert "worker → [red]store, errors: ✗ did not recover" in capsys.readouterr().out
+    render(*suite_run_parts(view_of(failed_row("[red]store", CellOutcome.NOT_RECOVERED))))
+    assert "worker → [red]store, errors: did not recover" in capsys.readouterr().out
+
+
+def test_each_line_of_a_label_has_the_color_of_its_cell() -> None:
+    lines = table_lines(build_table(WEEKLY_RUN.cells), 80)
+    assert lines is not None
+    styles = {line.plain[span.start : span.end].strip(): span.style for line in lines for span in line.spans}
+    assert (styles["survived"], styles["gone"], styles["could not"]) == ("green", "dim", "yellow")
+    assert styles["✗ crashed"] == styles["203 errors"] == "bold red"
+
+
+def test_a_log_has_the_summary_above_the_table_and_each_fix_on_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+    render(*suite_run_parts(WEEKLY_RUN))
+    summary, _ = capsys.readouterr().out.split(" dependency  ")
+    for expected in ("17 of 25", "74\xa0% → 68\xa0%", "Untested: api → minio", "short outage (new): crashed"):
+        assert expected in summary
+    assert all(f"To do: {failure.fix}\n" in summary for failure in WEEKLY_RUN.summary.failures)
+
+
+def test_columns_that_do_not_fit_go_into_a_second_table(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftchaos.cli.views.table.output_width", lambda: 80)
+    render(*suite_run_parts(view_of(failed_row("db", CellOutcome.NOT_RECOVERED))))
+    lines = capsys.readouterr().out.splitlines()
+    rows = [line for line in lines if line.startswith(" worker → db  ")]
+    assert (len(rows), "".join(rows).count("✗")) == (2, len(FaultKind))
+    assert max(map(len, rows)) <= 80

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
-from raftchaos.dependency_table import formats, text
+from raftchaos.dependency_table import formats, labels, text
 from raftchaos.dependency_table.cells import judge_cell
+from raftchaos.dependency_table.history_text import history_notes
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.assertions import DefectiveWrites, WritesVerified
 from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, NoOpenConnection
@@ -23,16 +24,25 @@ from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, 
 from raftchaos.experiments.reasons.steady_state import Confounded, NotRecoveredUnderFault, OtherTasksActive
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
-from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, PastResult, TableCell
+from raftchaos.experiments.table_cells import (
+    CellFinding,
+    CellOutcome,
+    CellPosition,
+    FaultKind,
+    Harm,
+    PastResult,
+    TableCell,
+)
 from raftchaos.measurements.probe_failures import ProbeFailure, ResponseTimeout, SlowResponse, UnexpectedStatus
 from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.reports import fixes
 from raftchaos.reports.junit import Status
 from raftchaos.verdicts.assembly.task_views import _observed_service, reason_view
-from raftchaos.verdicts.report.junit import MissingReport, experiment_suite
+from raftchaos.verdicts.report.junit import experiment_suite
 from raftchaos.verdicts.results.report import ProbeState, TaskReport
 from raftchaos.verdicts.results.tasks import AssertionOutcome, ObservedService
 from tests.support.report.dependency_reports import Check, database_report
+from tests.support.report.suite_runs import view_of
 
 DOWN = CellPosition("shop", "db", FaultKind.DOWN)
 CUT_OFF = CellPosition("shop", None, FaultKind.DOWN)
@@ -122,6 +132,16 @@ def test_a_service_that_is_not_broken_is_neither_restarted_nor_skipped(
     report = recovered(verdict, None, observation(result, cause))
     assert (judge_cell(DOWN, report).outcome, judge_cell(DOWN, report).broken_service) == (outcome, None)
     assert "Restart" not in advice_on(report)
+
+
+def test_a_cell_counts_the_requests_of_the_source_that_saw_more_harm() -> None:
+    crash = observation(ServiceResult.DEGRADED, ServiceCause.CRASHED, is_failure=True, count=5)
+    seen = RequestCounts(total=400, failed=77)
+    cell = judge_cell(DOWN, recovered(Verdict.FAILED, UNAVAILABLE, replace(crash, requests=seen)))
+    assert (cell.harm, cell.requests) == (Harm.CRASHED, seen)
+    under_tls = judge_cell(DOWN, recovered(Verdict.PASSED, SlowResponse(1500, 1000), RESUMED)).requests
+    assert under_tls is not None
+    assert under_tls.failed == 0 < under_tls.late < under_tls.total
 
 
 def test_a_long_outage_has_the_length_that_was_tried() -> None:
@@ -217,7 +237,7 @@ def test_a_service_that_only_the_revert_has_cured_did_not_recover_but_needs_no_r
     outage = OutageTooLong(FailedChecks("issues", 6, 6, UNAVAILABLE), 6000)
     report = with_reason(recovered(Verdict.FAILED, UNAVAILABLE), NotRecoveredUnderFault("failover", 130, outage))
     cell = judge_cell(replace(DOWN, fault=FaultKind.FAILOVER), report)
-    assert (text.cell_label(cell), cell.is_service_broken) == ("✗ did not recover", False)
+    assert (labels.cell_label(cell), cell.is_service_broken) == ("✗ did not recover, 10 errors", False)
     assert advice_on(report) == fixes.leave_old_connections("db")
     assert judge_cell(DOWN, with_service(report, time_to_recovery_ms=None)).is_service_broken
 
@@ -226,13 +246,13 @@ def test_a_service_that_only_the_revert_has_cured_did_not_recover_but_needs_no_r
 def test_a_restart_is_always_shown(verdict: Verdict) -> None:
     observed = observation(ServiceResult.DEGRADED, ServiceCause.RESTARTED, restarts=2)
     cell = judge_cell(DOWN, recovered(verdict, None, observed))
-    assert "restarted" in text.cell_label(cell)
+    assert "restarted" in labels.cell_label(cell)
     assert text.remark_on(cell) is not None
 
 
 @pytest.mark.parametrize(
     ("audit_passed", "label", "is_unchecked"),
-    [(None, "resumed (10 s)", True), (True, "resumed (10 s)", False), (False, "✗ resumed, failed audit (10 s)", False)],
+    [(None, "resumed (10 s)", True), (True, "resumed (10 s)", False), (False, "✗ failed audit (10 s)", False)],
 )
 def test_only_an_audit_checks_the_jobs_of_a_worker(audit_passed: bool | None, label: str, is_unchecked: bool) -> None:
     report = recovered(Verdict.FAILED if audit_passed is False else Verdict.PASSED, None, RESUMED)
@@ -254,9 +274,9 @@ def test_a_failed_audit_is_not_called_an_assertion() -> None:
 def test_a_pass_after_a_failure_is_not_presented_as_a_fix(earlier_verdict: Verdict) -> None:
     earlier = PastResult("task-1", 0, earlier_verdict, CellOutcome.RESUMED)
     cell = replace(judge_cell(DOWN, recovered(Verdict.PASSED, None, RESUMED)), earlier=earlier)
-    notes = " ".join(text.build_table([cell]).notes)
+    notes = " ".join(history_notes([cell]))
     has_failed = earlier_verdict is Verdict.FAILED
-    assert ("it failed, although the service resumed (task task-1)" in notes) == has_failed
+    assert ("it failed, in the task task-1" in notes) == has_failed
     assert ("One pass does not show" in notes) == has_failed
 
 
@@ -318,13 +338,16 @@ def test_the_table_tells_an_experiment_that_has_not_run_from_an_event_that_does_
     cells = [untested("later", CUT_OFF), untested("next", replace(DOWN, fault=FaultKind.FAILOVER))]
     table = text.build_table([*cells, judge_cell(DOWN, BROKEN)])
     assert table.headers == ["dependency", "long outage", "failover"]
-    assert table.rows == [["shop → db", "✗ did not recover (10 s)", "not run"], ["shop: one instance", "not run", "-"]]
+    assert table.rows == [
+        ["shop → db", "✗ did not recover (10 s), 20 errors", "not run"],
+        ["shop: one instance", "not run", "-"],
+    ]
 
 
 @pytest.mark.parametrize("form", ["html", "markdown", "junit"])
 def test_each_report_has_the_cells_and_the_advice(form: str) -> None:
     cells = [judge_cell(replace(DOWN, dependency="<db>"), BROKEN), untested("later", CUT_OFF)]
-    document = formats.render(cells, [BROKEN, MissingReport("later")], form)
+    document = formats.render_suite_run(view_of(cells), form, [BROKEN])
     for expected in ("did not recover", "not run", "long outage", "Restart shop", "Find what delays"):
         assert expected in document
     assert "<db>" not in document
@@ -332,7 +355,7 @@ def test_each_report_has_the_cells_and_the_advice(form: str) -> None:
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
 def test_the_report_has_the_details_of_each_experiment(form: str) -> None:
-    document = formats.render([judge_cell(DOWN, BROKEN)], [BROKEN], form)
+    document = formats.render_suite_run(view_of([judge_cell(DOWN, BROKEN)]), form, [BROKEN])
     for expected in (f"{BROKEN.task.name}: failed", "Why it failed", "Calls through the proxies", BROKEN.task.id):
         assert expected in document
 

@@ -12,13 +12,14 @@ from msgspec.structs import replace
 from raftchaos.cli.commands.run import run_exit_code
 from raftchaos.common.errors import InvalidDocument, Refused
 from raftchaos.common.verdict import Verdict
-from raftchaos.dependency_table import formats, text
+from raftchaos.dependency_table import formats, labels, text
 from raftchaos.dependency_table.cells import with_cell
+from raftchaos.dependency_table.history_text import history_notes
 from raftchaos.dependency_table.run import TableRun, with_repaired
 from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.reasons.execution import DependencyStayedDown, NoOpenConnection
 from raftchaos.experiments.statuses import TaskStatus
-from raftchaos.experiments.table_cells import CellOutcome, CellPosition, FaultKind, PastResult
+from raftchaos.experiments.table_cells import CellOutcome, CellPosition, CellStatus, FaultKind, PastResult
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.experiments.validation.loader import Document, load_files, parse_submission, resolve
 from raftchaos.measurements.probe_failures import UnexpectedStatus
@@ -144,7 +145,7 @@ def test_an_accepted_failure_is_shown_and_does_not_fail_the_run() -> None:
     accepted = experiment("api-db-down", **{ACCEPTED_ANNOTATION: "see\nticket 7"})
     cells = table_run(accepted).cells([report])
     assert run_exit_code([report.task], cells) == 0
-    assert text.cell_label(cells[0]).startswith("~ ")
+    assert labels.cell_label(cells[0]).startswith("~ ")
     assert "is accepted: see ticket 7" in " ".join(text.build_table(cells).notes)
     assert "<failure" not in formats.render(cells, [report], "junit")
 
@@ -165,7 +166,7 @@ def test_an_event_that_does_not_apply_neither_passes_nor_fails_the_run(status: T
     report = changed_report(report, status=status, verdict=Verdict.INCONCLUSIVE, reasons=reasons)
     cells = table_run(experiment("api-db-failover")).cells([report])
     assert run_exit_code([report.task], cells) == exit_code
-    assert ("Experiments: 1 did not apply." in text.build_table(cells).notes[0]) == (exit_code == 0)
+    assert (cells[0].status is CellStatus.DOES_NOT_APPLY) == (exit_code == 0)
     assert bool(re.search("<failure|<error", formats.render(cells, [report], "junit"))) == (exit_code != 0)
 
 
@@ -181,9 +182,12 @@ def test_a_change_is_marked_and_an_untested_failure_is_recalled() -> None:
     failure = PastResult("t", 0, Verdict.FAILED, CellOutcome.NOT_RECOVERED)
     assert not replace(failing, earlier=failure).has_changed
     changed = replace(failing, earlier=PastResult("t", 0, Verdict.PASSED, CellOutcome.SURVIVED))
-    assert text.cell_label(changed).endswith("*")
-    notes = text.build_table([changed, replace(untested, earlier=failure)]).notes
-    assert '* api-db-down has changed: on 1970-01-01 at 00:00 UTC, it passed with "survived".' in notes
+    assert labels.cell_label(changed).endswith("*")
+    notes = history_notes([changed, replace(untested, earlier=failure)])
+    assert (
+        "* api-db-down has changed: now failed (did not recover); on 1970-01-01 at 00:00 UTC, it passed (survived)."
+        in notes
+    )
     assert any(note.startswith("api-db-slow was not tested again") for note in notes)
 
 

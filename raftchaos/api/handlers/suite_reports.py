@@ -1,0 +1,72 @@
+"""The handler that renders the report of a suite run, from what the cluster has kept of it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Final
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from raftchaos.api.context import Context, compute_view, read_state
+from raftchaos.api.handlers.reports import PAGE_HEADERS
+from raftchaos.api.handlers.suites import find_run_view
+from raftchaos.client.messages.suites import SuiteRunView
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.common.errors import RaftchaosError, UsageError
+from raftchaos.common.http_server.fair_queue import WORKER_THREAD_BUDGET
+from raftchaos.common.identity.callers import caller_queue_class
+from raftchaos.dependency_table.formats import render_suite_run
+from raftchaos.reports.formats import FORMATS
+from raftchaos.verdicts.assembly.task_views import find_task
+from raftchaos.verdicts.results.report import TaskReport
+
+DETAILS_SECONDS: Final = 15.0
+"""The time for collecting the reports of a run's tasks. A node that does not answer delays each of them."""
+_CONTENT_TYPES: Final = {
+    "html": "text/html",
+    "json": "application/json",
+    "junit": "application/xml",
+    "markdown": "text/markdown",
+}
+LOGGER = logging.getLogger(__name__)
+
+
+async def report(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the report of a suite run as a file, with the details of the tasks that are still in the history."""
+    form = request.query.get("format", "html")
+    if form not in FORMATS:
+        raise UsageError(f"found format={form[:60]!r} in the query, expected one of {', '.join(FORMATS)}")
+    read = await read_state(context, request)
+    view = await compute_view(find_run_view, read.state, request.match_info["id"], context.now_ms())
+    reports = await _collect_reports(context, read.state, view)
+    text = await WORKER_THREAD_BUDGET.run_in_thread(caller_queue_class(), render_suite_run, view, form, reports)
+    headers = {**PAGE_HEADERS, "Content-Disposition": f'attachment; filename="{view.id}{FORMATS[form]}"'}
+    return web.Response(text=text, content_type=_CONTENT_TYPES[form], headers=headers)
+
+
+async def _collect_reports(context: Context, state: ClusterState, view: SuiteRunView) -> list[TaskReport]:
+    """Return the reports that can be collected in time, beginning with those of the failures."""
+    tasks_by_experiment = {cell.experiment: cell.task for cell in view.cells}
+    tasks = [tasks_by_experiment[failure.experiment] for failure in view.summary.failures]
+    tasks += [*(other.task for other in view.other_experiments), *tasks_by_experiment.values()]
+    kept_tasks = [task for task in dict.fromkeys(tasks) if task is not None and task in state.finished_tasks]
+    reports = []
+    try:
+        async with asyncio.timeout(DETAILS_SECONDS):
+            for task in kept_tasks:
+                collected = await _collect_report(context, state, task)
+                reports.append(collected)
+    except (TimeoutError, RaftchaosError) as error:
+        LOGGER.warning("the report of the suite run %s lacks the details of some tasks: %r", view.id, error)
+    return reports
+
+
+async def _collect_report(context: Context, state: ClusterState, task: str) -> TaskReport:
+    services = context.services
+    summary = decode_summary(state.finished_tasks[task])
+    collected = await services.reports.collect(summary, services.state, services.applied_index, context.now_ms())
+    view = await compute_view(find_task, state, task, context.now_ms())
+    return replace(collected, task=replace(collected.task, unconfirmed_faults=view.unconfirmed_faults))

@@ -1,0 +1,83 @@
+"""Summarize a suite run: the share of cells that passed, its trend, the changes, and the failures by their harm."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raftchaos.client.messages.suite_summary import (
+    CellChange,
+    ChangeKind,
+    LabeledCell,
+    RankedFailure,
+    SuiteSummary,
+    TrendPoint,
+)
+from raftchaos.client.messages.suites import SuiteRunRow
+from raftchaos.common.verdict import Verdict
+from raftchaos.dependency_table.history_text import describe_change
+from raftchaos.dependency_table.labels import describe_outcome
+from raftchaos.dependency_table.text import remark_on
+from raftchaos.experiments.suites import counts_in_trend
+from raftchaos.experiments.table_cells import CellStatus, Harm, TableCell
+
+
+def summarize(run: SuiteRunRow, cells: Sequence[TableCell], earlier_runs: Sequence[SuiteRunRow] = ()) -> SuiteSummary:
+    """Return the summary of a run with these cells. `earlier_runs` are those of the same suite, oldest first."""
+    trend_runs = [*(earlier for earlier in earlier_runs if counts_in_trend(earlier.stop_reason)), run]
+    changes = [change for change in map(_change, cells) if change is not None]
+    failures = [failure for failure in map(_failure, cells) if failure is not None]
+    return SuiteSummary(
+        passed_share=run.counts.passed_share,
+        trend=tuple(point for point in map(_trend_point, trend_runs) if point is not None),
+        changes=tuple(sorted(changes, key=lambda change: list(ChangeKind).index(change.kind))),
+        failures=tuple(sorted(failures, key=_rank)),
+        cells=tuple(
+            LabeledCell(experiment=cell.experiment, status=cell.status, label=describe_outcome(cell)) for cell in cells
+        ),
+    )
+
+
+def _trend_point(run: SuiteRunRow) -> TrendPoint | None:
+    counts = run.counts
+    if counts.passed_share is None:
+        return None
+    return TrendPoint(
+        run=run.id,
+        ended_ms=run.ended_ms,
+        passed=counts.passed,
+        applicable=counts.applicable,
+        passed_share=counts.passed_share,
+    )
+
+
+def _change(cell: TableCell) -> CellChange | None:
+    if cell.earlier is None or not cell.has_changed:
+        return None
+    if not cell.is_conclusive:
+        kind = ChangeKind.UNDECIDED
+    elif cell.verdict is cell.earlier.verdict:
+        kind = ChangeKind.OTHER_OUTCOME
+    else:
+        kind = ChangeKind.NEWLY_FAILED if cell.verdict is Verdict.FAILED else ChangeKind.NEWLY_PASSED
+    text = describe_change(cell, cell.earlier)
+    return CellChange(experiment=cell.experiment, position=cell.position, kind=kind, text=text)
+
+
+def _failure(cell: TableCell) -> RankedFailure | None:
+    if cell.harm is None or (remark := remark_on(cell)) is None:
+        return None
+    return RankedFailure(
+        experiment=cell.experiment,
+        position=cell.position,
+        harm=cell.harm,
+        requests=cell.requests,
+        is_new=cell.earlier is not None and cell.earlier.verdict is Verdict.PASSED,
+        is_accepted=cell.status is CellStatus.ACCEPTED,
+        text=remark.text,
+        fix=remark.advice,
+    )
+
+
+def _rank(failure: RankedFailure) -> tuple[bool, int, int]:
+    bad_requests = 0 if failure.requests is None else failure.requests.bad
+    return failure.is_accepted, list(Harm).index(failure.harm), -bad_requests
