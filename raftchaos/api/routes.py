@@ -73,7 +73,12 @@ _STATUS_QUERY: Final = {
 _SUITE_RUNS_QUERY: Final = {"suite": "only the runs of the suite with this name", **_CONSISTENCY_QUERY}
 _SUITE_REPORT_QUERY: Final = {"format": "html (default), markdown, junit or json", **_CONSISTENCY_QUERY}
 _LIMIT_QUERY: Final = {"limit": f"the maximum number of results, 1 to {limits.MAX_PAGE_SIZE}"}
-_PAGE_QUERY: Final = {**_LIMIT_QUERY, "after": "the id of the last task on the previous page", **_CONSISTENCY_QUERY}
+_PAGE_QUERY: Final = {
+    **_LIMIT_QUERY,
+    "after": "the id of the last task on the previous page",
+    "search": "only tasks that have all these words in their id, name, description, status or verdict",
+    **_CONSISTENCY_QUERY,
+}
 _DISCOVERY_QUERY: Final = {
     "seconds": f"how long to watch, from 0 to {MAX_WATCH_SECONDS} (default: {DEFAULT_WATCH_SECONDS})"
 }

@@ -338,6 +338,7 @@ def fault_types() -> tuple[FaultTypeView, ...]:
             type=fault.type,
             kind=fault.kind,
             summary=fault.summary,
+            symptom=fault.symptom,
             needs=fault.needs,
             protocol=fault.protocol,
             revert_seconds=fault.revert_seconds,

@@ -1,12 +1,15 @@
-"""Runs `raftchaos console` for the tests of the web console."""
+"""Runs `raftchaos console`, and uses its pages, for the tests of the web console."""
 
 from __future__ import annotations
 
 import contextlib
+import json
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from typing import Any
 
+from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster
 
 ConsoleLinkFactory = Callable[[Cluster], str]
@@ -25,3 +28,35 @@ def running_console(cluster: Cluster) -> Iterator[str]:
             yield process.stdout.readline().strip()
         finally:
             process.kill()
+
+
+async def go_to(browser: Browser, page: str) -> None:
+    await browser.value(f"location.hash = '#/{page}'")
+
+
+async def open_draft(browser: Browser, document: dict[str, Any] | str) -> None:
+    await go_to(browser, "nodes")
+    await browser.until("!document.querySelector('.new-experiment')")
+    text = document if isinstance(document, str) else json.dumps(document)
+    await browser.value(f"sessionStorage.setItem('raftchaos-draft', {json.dumps(text)})")
+    await go_to(browser, "new")
+
+
+async def type_into(browser: Browser, field: str, text: str) -> None:
+    """Type over the text of the input with this ID or name, key by key."""
+    element = f"document.querySelector('#{field}, [name={field}]')"
+    await browser.until(element)
+    await browser.value(f"{element}.focus(); {element}.select()")
+    await browser.type(text)
+
+
+async def table_rows(browser: Browser, label: str) -> list[dict[str, str]]:
+    """Return the texts of the table with this label, by row and heading."""
+    script = """[...document.querySelectorAll(`table[aria-label="LABEL"] tbody tr`)].map((row) => Object.fromEntries(
+      [...row.cells].map((cell, index) => [row.closest("table").rows[0].cells[index].textContent, cell.innerText])))"""
+    return list(await browser.value(script.replace("LABEL", label)))
+
+
+async def opened_task(browser: Browser, other_than: str = "") -> str:
+    await browser.until(f"location.hash.startsWith('#/tasks/') && location.hash !== '#/tasks/{other_than}'")
+    return (await browser.value("location.hash")).removeprefix("#/tasks/")

@@ -21,13 +21,12 @@ from raftchaos.api.context import Context
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound
 from raftchaos.common.http_server.fair_queue import CpuBudget
-from raftchaos.reports.html import SCRIPT_HASH, STYLE_HASH
 
 STATIC_DIRECTORY: Final = Path(__file__).parents[1] / "console" / "static"
 INDEX_FILE: Final = "index.html"
 
-_CONTENT_SECURITY_POLICY: Final = (  # The policy also covers the HTML reports that the console opens.
-    f"default-src 'none'; script-src 'self' {SCRIPT_HASH}; style-src 'self' {STYLE_HASH}; img-src 'self' data:; "
+_CONTENT_SECURITY_POLICY: Final = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 )
 _HEADERS: Final = {

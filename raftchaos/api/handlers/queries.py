@@ -68,9 +68,9 @@ async def tasks(context: Context, request: web.Request) -> web.StreamResponse:
     """List a page of tasks: unfinished ones first, then the newest."""
     read = await read_state(context, request)
     limit = int_parameter(request, "limit", limits.DEFAULT_PAGE_SIZE, minimum=1, maximum=limits.MAX_PAGE_SIZE)
-    rows, next_cursor = await compute_view(
-        page_of_tasks, read.state, limit, request.query.get("after", ""), context.now_ms()
-    )
+    after = request.query.get("after", "")
+    search = request.query.get("search", "")[: limits.MAX_REASON_LENGTH]
+    rows, next_cursor = await compute_view(page_of_tasks, read.state, limit, after, context.now_ms(), search)
     return json_response(Tasks(rows, next_cursor, **read.envelope))
 
 

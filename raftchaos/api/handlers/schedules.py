@@ -9,7 +9,7 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.api.context import Context, await_write, json_response, read_state
+from raftchaos.api.context import Context, await_write, compute_view, json_response, read_state
 from raftchaos.api.handlers.mutations import complete_probes, resolve_submission, submit_and_respond
 from raftchaos.api.requests import parse_body, validate_task_id
 from raftchaos.client.messages.cluster import RemovalResponse
@@ -18,6 +18,7 @@ from raftchaos.client.messages.schedules import (
     FreezeBody,
     Freezes,
     FreezeView,
+    ScheduledStep,
     Schedules,
     ScheduleView,
     TriggerBody,
@@ -30,6 +31,7 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.schema.api_body import EmptyBody
 from raftchaos.experiments.schedules import AnySchedule, Freeze, Schedule, ScheduleTiming
 from raftchaos.experiments.spec.cron import next_due_ms
+from raftchaos.verdicts.assembly.task_views import latest_task_starts
 from raftchaos.verdicts.results.tasks import ScheduleBody
 
 _MAX_UPCOMING_TIMES: Final = 5
@@ -40,7 +42,8 @@ async def schedules(context: Context, request: web.Request) -> web.StreamRespons
     """List all schedules."""
     read = await read_state(context, request)
     views = tuple(_schedule_view(schedule, read.state) for _, schedule in sorted(read.state.schedules.items()))
-    return json_response(Schedules(schedules=views, **read.envelope))
+    latest_tasks = await compute_view(_latest_tasks, read.state)
+    return json_response(Schedules(schedules=views, latest_tasks=latest_tasks, **read.envelope))
 
 
 async def schedule(context: Context, request: web.Request) -> web.StreamResponse:
@@ -171,7 +174,22 @@ def _schedule_view(schedule: Schedule, state: ClusterState) -> ScheduleView:
         digest=schedule.digest,
         saved_by=schedule.saved_by,
         missing_secrets=tuple(schedule.orchestration.missing_secrets),
+        steps=tuple(
+            ScheduledStep(
+                name=step.name,
+                fault_types=tuple(fault.type for fault in step.faults),
+                duration_seconds=step.duration_seconds,
+            )
+            for step in schedule.orchestration.steps
+        ),
     )
+
+
+def _latest_tasks(state: ClusterState) -> dict[str, FiringView]:
+    return {
+        name: FiringView(submitted_ms, task, outcome=_task_outcome(state, task))
+        for name, (task, submitted_ms) in latest_task_starts(state, state.schedules).items()
+    }
 
 
 def _task_outcome(state: ClusterState, task: str) -> str:

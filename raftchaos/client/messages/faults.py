@@ -52,6 +52,8 @@ class FaultTypeView(ApiObject, frozen=True):
     """The JSON schema of the fault's parameters."""
     unsupported_reason: str = ""
     """The reason why the responding peer's machine does not support the fault, or empty if it does."""
+    symptom: str = "other"
+    """How the users of a service notice the fault: `slow`, `down`, `wrong`, `overloaded` or `other`."""
 
 
 class FaultTypes(ApiResponse, frozen=True):

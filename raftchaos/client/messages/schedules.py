@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import Meta, field
 
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Reason, ShortText
@@ -23,6 +23,14 @@ class FiringView(ApiObject, frozen=True, omit_defaults=True):
     """The reason why no task was started, or empty if a task was started."""
     outcome: str = ""
     """The task's verdict, or its status while it is unfinished; empty if the cluster no longer stores the task."""
+
+
+class ScheduledStep(ApiObject, frozen=True, kw_only=True):
+    """A step of a schedule's experiment, in brief."""
+
+    name: str
+    fault_types: tuple[str, ...]
+    duration_seconds: float
 
 
 class ScheduleView(ApiResponse, frozen=True, kw_only=True):
@@ -49,12 +57,15 @@ class ScheduleView(ApiResponse, frozen=True, kw_only=True):
     """
     missing_secrets: tuple[str, ...] = ()
     """The secret values that a backup has left out. The schedule stays suspended until it is saved with them again."""
+    steps: tuple[ScheduledStep, ...] = ()
 
 
 class Schedules(ApiResponse, frozen=True, kw_only=True):
     """All schedules, sorted by name."""
 
     schedules: tuple[ScheduleView, ...]
+    latest_tasks: dict[str, FiringView] = field(default_factory=dict)
+    """By the name of a schedule, the latest kept task of that name, whether the schedule or a user has started it."""
 
 
 class TriggerBody(ApiRequestBody, frozen=True):

@@ -8,7 +8,7 @@ limit. Its field `omitted_details` lists the details that were dropped to meet t
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from msgspec.structs import asdict, replace
 
@@ -108,13 +108,16 @@ def finished_task_view(summary: FinishedTask, submission: TaskWithRuns | None, n
     )
 
 
-def page_of_tasks(state: ClusterState, limit: int, after: str, now_ms: int) -> tuple[tuple[TaskRow, ...], str]:
+def page_of_tasks(
+    state: ClusterState, limit: int, after: str, now_ms: int, search: str = ""
+) -> tuple[tuple[TaskRow, ...], str]:
     """Return a page of tasks, and the cursor of the next page ("" if there is none).
 
     Unfinished tasks come before finished ones, and each group is ordered from newest to oldest.
 
     Args:
         after: The id of the last task on the previous page, or "" for the first page.
+        search: Words that must all occur in a task's id, name, description, status or verdict, in any case.
     """
     task_ids = _ordered_task_ids(state)
     if after:
@@ -123,6 +126,8 @@ def page_of_tasks(state: ClusterState, limit: int, after: str, now_ms: int) -> t
                 f"found after={after[:100]!r}, expected the id of a task", hint="omit `after` to get the first page"
             )
         task_ids = task_ids[task_ids.index(after) + 1 :]
+    if words := search.casefold().split():
+        task_ids = [task_id for task_id in task_ids if _matches(state, task_id, words)]
     page = task_ids[:limit]
     runs_by_task: dict[str, list[Run]] = {task_id: [] for task_id in page}
     for run in state.runs.values():
@@ -130,6 +135,35 @@ def page_of_tasks(state: ClusterState, limit: int, after: str, now_ms: int) -> t
             runs_by_task[run.id.task].append(run)
     next_cursor = page[-1] if len(task_ids) > limit else ""
     return tuple(_rows(state, runs_by_task, now_ms)), next_cursor
+
+
+def latest_task_starts(state: ClusterState, names: Collection[str]) -> dict[str, tuple[str, int]]:
+    """Return the id and the submission time of the latest kept task of each of these experiments that has one."""
+    latest: dict[str, tuple[str, int]] = {}
+    for task_id in _ordered_task_ids(state):
+        if len(latest) == len(names):
+            break
+        if task := state.tasks.get(task_id):
+            name = task.orchestration.name
+            submitted_ms = task.submitted_ms
+        else:
+            summary = decode_summary(state.finished_tasks[task_id])
+            name = summary.name
+            submitted_ms = summary.submitted_ms
+        if name in names:
+            latest.setdefault(name, (task_id, submitted_ms))
+    return latest
+
+
+def _matches(state: ClusterState, task_id: str, words: Sequence[str]) -> bool:
+    texts: tuple[str, ...]
+    if task := state.tasks.get(task_id):
+        texts = (task.orchestration.name, task.orchestration.description, task.status)
+    else:
+        summary = decode_summary(state.finished_tasks[task_id])
+        texts = (summary.name, summary.description, summary.status, summary.verdict)
+    text = " ".join((task_id, *texts)).casefold()
+    return all(word in text for word in words)
 
 
 def _ordered_task_ids(state: ClusterState) -> list[str]:

@@ -139,6 +139,31 @@ class Browser:
         # One evaluation finds the element and clicks it, so that the page cannot replace it in between.
         await self.until(f"((element) => {{ element?.click(); return element; }})({script})")
 
+    async def double_click(self, words: str, pause_seconds: float = 0.0) -> None:
+        """Click twice with the mouse at the place of the button with the given label."""
+        button = f"[...document.querySelectorAll('button')].find((one) => one.innerText.trim() === {json.dumps(words)})"
+        await self.until(f"{button}?.matches(':not(:disabled, [aria-disabled=true])')")
+        box = await self.value(
+            f"{button}.scrollIntoView({{block: 'center'}}), {button}.getBoundingClientRect().toJSON()"
+        )
+        position = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2}
+        for count in (1, 2):
+            for event_type in ("mousePressed", "mouseReleased"):
+                await self.call(
+                    "Input.dispatchMouseEvent", type=event_type, button="left", clickCount=count, **position
+                )
+            await asyncio.sleep(pause_seconds)
+
+    async def download(self, words: str, folder: Path) -> Path:
+        """Click the button with the given label, and return the HTML file that it saves in an empty folder."""
+        await self.call("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(folder))
+        await self.click(words)
+        async with asyncio.timeout(60):
+            # Chromium gives a file its name only once it is complete.
+            while not (files := await asyncio.to_thread(lambda: list(folder.glob("*.html")))):  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+        return files[0]
+
     async def width(self, pixels: int, height: int = 900) -> None:
         """Resize the window."""
         size = {"width": pixels, "height": height, "deviceScaleFactor": 1, "mobile": False}

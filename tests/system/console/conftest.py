@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.console import running_console
+from tests.support.console import ConsoleLinkFactory, running_console
 from tests.support.paths import CONSOLE_SOURCE
 from tests.support.processes.browser_driver import Browser, chromium
-from tests.support.processes.cluster_driver import Cluster, Shop
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop
 from tests.support.processes.http_traffic import Upstream
 from tests.support.requirements import require_programs
 
@@ -55,3 +55,23 @@ def link() -> Iterator[Callable[[Cluster], str]]:
     """Return a function that starts `raftchaos console` for a cluster and returns its one-time link."""
     with contextlib.ExitStack() as consoles:
         yield lambda cluster: consoles.enter_context(running_console(cluster))
+
+
+@pytest.fixture(scope="module")
+def idle_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    """Provide one node with a proxy `web` that has no clients."""
+    upstream = Upstream()
+    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
+    shop = Shop(cluster, upstream)
+    cluster.start(1, shop.proxies)
+    yield shop
+    cluster.end()
+    upstream.close()
+
+
+@pytest.fixture
+async def peer(idle_shop: Shop, browser: Browser, link: ConsoleLinkFactory) -> PeerProcess:
+    """Provide the node, with its console open in the browser."""
+    await browser.open(link(idle_shop.cluster))
+    await browser.sees("Peers that can fail")
+    return idle_shop.cluster["node-1"]

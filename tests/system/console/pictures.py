@@ -74,8 +74,9 @@ async def _take_screenshots(browser: Browser, client: Client, link: str) -> None
     await asyncio.sleep(8)  # Let the second step run for a while.
     await _save_screenshot(browser, "console-live", ".timeline")
     await client.wait(task.id)
-    await browser.click("Report")
-    await browser.until("document.querySelector('#timeline')")
+    with tempfile.TemporaryDirectory() as folder:
+        report = await browser.download("Download the report", Path(folder))
+        await browser.open(report.as_uri())
     await _save_screenshot(browser, "report", "section:has(#timeline)")
 
 

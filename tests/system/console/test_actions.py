@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import json
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from tests.support.console import ConsoleLinkFactory
+from tests.support.console import go_to, open_draft, opened_task, type_into
 from tests.support.processes.browser_driver import Browser
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage
-from tests.support.processes.http_traffic import Upstream
+from tests.support.processes.cluster_driver import PeerProcess, Shop, orchestration, outage
 
 pytestmark = pytest.mark.release
 
@@ -28,54 +25,12 @@ LOSE_NEXT_RESPONSE = """{
 }"""
 
 
-@pytest.fixture(scope="module")
-def idle_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    """Provide one node with a proxy `web` that has no clients."""
-    upstream = Upstream()
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
-    shop = Shop(cluster, upstream)
-    cluster.start(1, shop.proxies)
-    yield shop
-    cluster.end()
-    upstream.close()
-
-
-@pytest.fixture
-async def peer(idle_shop: Shop, browser: Browser, link: ConsoleLinkFactory) -> PeerProcess:
-    """Provide the node, with its console open in the browser."""
-    await browser.open(link(idle_shop.cluster))
-    await browser.sees("Peers that can fail")
-    return idle_shop.cluster["node-1"]
-
-
 def experiment(name: str, **spec: Any) -> dict[str, Any]:
     return {**orchestration("parallel", [outage("down", 0.2)], **spec), "metadata": {"name": name}}
 
 
 def task_ids(peer: PeerProcess) -> list[str]:
     return [task["id"] for task in peer.get("/api/v1/tasks?limit=200")["tasks"]]
-
-
-async def go_to(browser: Browser, page: str) -> None:
-    await browser.value(f"location.hash = '#/{page}'")
-
-
-async def open_draft(browser: Browser, document: dict[str, Any]) -> None:
-    await go_to(browser, "nodes")
-    await browser.until("!document.querySelector('.new-experiment')")
-    await browser.value(f"sessionStorage.setItem('raftchaos-draft', {json.dumps(json.dumps(document))})")
-    await go_to(browser, "new")
-
-
-async def type_into(browser: Browser, field: str, text: str) -> None:
-    await browser.until(f"document.getElementById('{field}')")
-    await browser.value(f"document.getElementById('{field}').focus(); document.getElementById('{field}').select()")
-    await browser.type(text)
-
-
-async def opened_task(browser: Browser, other_than: str = "") -> str:
-    await browser.until(f"location.hash.startsWith('#/tasks/') && location.hash !== '#/tasks/{other_than}'")
-    return (await browser.value("location.hash")).removeprefix("#/tasks/")
 
 
 async def test_a_fraction_runs_as_it_was_typed(idle_shop: Shop, peer: PeerProcess, browser: Browser) -> None:

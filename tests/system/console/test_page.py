@@ -42,7 +42,9 @@ def _experiment_with_probe(**spec: Any) -> dict[str, Any]:
     return orchestration("parallel", steps, steadyState=[probe], **spec)
 
 
-async def test_an_experiment_is_watched_live(shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory) -> None:
+async def test_an_experiment_is_watched_live(
+    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory, tmp_path: Path
+) -> None:
     cluster = shared_shop.cluster
     await browser.open(link(cluster))
     await browser.sees("1 of 3 voters")
@@ -59,13 +61,16 @@ async def test_an_experiment_is_watched_live(shared_shop: Shop, browser: Browser
     await browser.until("document.querySelectorAll('.bar.run').length === 6")
     await browser.sees("some requests work")
     assert await browser.value("window.same"), "the page was never loaded again"
-    await browser.click("Report")
+    report = await browser.download("Download the report", tmp_path / "downloads")
+    assert report.name == f"{task}.html"
+    await browser.open(report.as_uri())
+    await browser.call("Page.reload")
     await browser.sees("What happened when")
 
 
 @pytest.mark.release
 async def test_a_broken_service_is_shown_in_red_and_in_words(
-    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory
+    shared_shop: Shop, browser: Browser, link: ConsoleLinkFactory, tmp_path: Path
 ) -> None:
     """The page shows which step broke the service and how clients are affected, during the step and afterwards."""
     cluster = shared_shop.cluster
@@ -93,9 +98,7 @@ async def test_a_broken_service_is_shown_in_red_and_in_words(
     await asyncio.to_thread(cluster.wait_task, task, 90)
     await browser.until("document.querySelector('.verdict.bad .state')?.innerText === 'failed'")
     await browser.sees("The service did not survive “gone”")
-    await browser.click("Report")
-    await browser.sees("Faults stopped")
-    await browser.click("Back to the console")
+    assert "Faults stopped" in (await browser.download("Download the report", tmp_path / "downloads")).read_text()
     await browser.sees("The service did not survive “gone”")
 
 

@@ -11,7 +11,8 @@ import pytest
 
 from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from tests.support.processes.browser_driver import Browser
-from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage
+from tests.support.services.service_chain import service_chain
 
 pytestmark = [pytest.mark.release, pytest.mark.timing]
 
@@ -64,3 +65,21 @@ async def test_a_failing_cell_is_listed_and_colors_its_call(
         await browser.sees("1 of 1 failing", WATCH_TIMEOUT_SECONDS)
     await browser.sees("degraded and recovered")
     assert await browser.value("document.querySelectorAll('.service-graph path.bad').length") == 1
+
+
+@pytest.mark.parametrize("depth", [5, 12])
+async def test_a_long_chain_of_calls_fits_the_window(
+    peer: PeerProcess, browser: Browser, depth: int, tmp_path: Path
+) -> None:
+    names = [f"service-number-{number}" for number in range(depth)]
+    with service_chain(tmp_path, names):
+        await browser.width(1280)
+        await browser.click("Services")
+        await browser.sees(names[-1], WATCH_TIMEOUT_SECONDS)
+    graph = "document.querySelector('.service-graph')"
+    await browser.until(f"{graph}.scrollWidth <= {graph}.clientWidth")
+    boxes = await browser.value(
+        f"[...{graph}.querySelectorAll('rect')].map((box) => box.getBoundingClientRect().right)"
+    )
+    assert len(set(boxes)) >= depth
+    assert max(boxes) <= await browser.value(f"{graph}.getBoundingClientRect().right")

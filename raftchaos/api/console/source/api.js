@@ -53,19 +53,21 @@ export async function request(path, { method = "GET", body, asText = false } = {
 /** Send a POST request. See `request`. */
 export const post = (path, body = {}) => request(path, { method: "POST", body });
 
+// The browser may ask where to save a file before it reads the data.
+const DOWNLOAD_LIFETIME_MS = 600_000;
+
 /**
- * Fetch an HTML page from the API and show it, with a link back to the console. An ordinary link would not work,
- * because it cannot send the Authorization header.
+ * Fetch an HTML page from the API, and save it as `name`.html. An ordinary link would not work, because it cannot send
+ * the Authorization header.
  */
-export async function openApiPage(path) {
-  const backLink = `<p><a href="${location.href}">Back to the console</a></p>`;
-  const pageBlob = new Blob(
-    [(await request(path, { asText: true })).replace("<main>", (mainTag) => mainTag + backLink)],
-    {
-      type: "text/html",
-    },
-  );
-  location.assign(URL.createObjectURL(pageBlob));
+export async function downloadPage(path, name) {
+  const page = new Blob([await request(path, { asText: true })], { type: "text/html" });
+  const link = Object.assign(document.createElement("a"), {
+    href: URL.createObjectURL(page),
+    download: `${name}.html`,
+  });
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_LIFETIME_MS);
 }
 
 /** A template tag that URL-encodes each interpolated value, so that an untrusted name cannot alter the path. */

@@ -7,6 +7,9 @@ const DEFAULT_HEIGHT_PX = 120;
 const TIME_AXIS_PX = 26;
 // This leaves room for a sign, four digits and a unit.
 const WIDE_VALUE_AXIS_PX = 72;
+const DIGIT_PX = 7;
+const widthOfValueAxis = (labels) =>
+  Math.max(WIDE_VALUE_AXIS_PX, ...labels.map((label) => DIGIT_PX * (label.length + 1)));
 // An axis has a margin above the highest value, which gets no label if no value can lie there.
 const MAX_VALUES = { "%": 100, ratio: 1 };
 const SECONDS_PER_DAY = 86_400;
@@ -162,7 +165,7 @@ function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitT
       {
         ...axisStyle,
         side: 1,
-        size: fitToValues ? WIDE_VALUE_AXIS_PX : VALUE_AXIS_PX,
+        size: fitToValues ? (plot, labels) => widthOfValueAxis(labels ?? []) : VALUE_AXIS_PX,
         gap: 6,
         space: 36,
         grid,

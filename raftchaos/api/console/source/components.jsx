@@ -135,6 +135,7 @@ const UNAVAILABLE_REASONS = ["No peer responds", "It needs a majority of the pee
  *   `perform` is then called again with `{mayReplace: true}`.
  * - `needs` is the connectivity that the action requires: MAJORITY, PEER, or 0 for none.
  * - `busyLabel` replaces the label while the action runs.
+ * - `type="submit"` makes it the action of its `ActionForm`.
  */
 export function ActionButton({
   perform,
@@ -142,6 +143,7 @@ export function ActionButton({
   replacement,
   needs = MAJORITY,
   busyLabel,
+  type = "button",
   disabled,
   children,
   class: className = "",
@@ -158,7 +160,11 @@ export function ActionButton({
   const [problem, setProblem] = useState(null);
   // This is the question that the user has yet to answer.
   const [question, setQuestion] = useState(null);
+  // The state `busy` takes effect only with the next rendering, and a second click can come before that.
+  const isRunning = useRef(false);
   const run = async (mayReplace) => {
+    if (isRunning.current) return;
+    isRunning.current = true;
     setQuestion(null);
     setBusy(true);
     setProblem(null);
@@ -169,26 +175,29 @@ export function ActionButton({
       if (replacement && !mayReplace && error.code === "conflict") setQuestion({ ...replacement, mayReplace: true });
       else setProblem(error);
     }
+    isRunning.current = false;
     setBusy(false);
   };
   const isDisabled = Boolean(busy || disabled || unavailableReason);
+  const handleClick = (event) => {
+    event.preventDefault();
+    // `detail` counts the clicks. A quick action would be over before the second one of a double click.
+    if (isDisabled || event.detail > 1) return;
+    if (type === "submit" && !buttonRef.current.form.reportValidity()) return;
+    if (confirmation) setQuestion({ ...confirmation, mayReplace: false });
+    else run(false);
+  };
   return (
     <>
       <button
         {...attributes}
         ref={buttonRef}
-        type="button"
+        type={type}
         class={className}
         title={unavailableReason ?? attributes.title}
         // With the attribute `disabled`, the button would lose the focus.
         aria-disabled={isDisabled}
-        onClick={
-          isDisabled
-            ? undefined
-            : confirmation
-              ? () => setQuestion({ ...confirmation, mayReplace: false })
-              : () => run(false)
-        }
+        onClick={handleClick}
       >
         {(busy && busyLabel) || children}
       </button>
@@ -210,6 +219,9 @@ export function ActionButton({
     </>
   );
 }
+
+/** A form whose action is an `ActionButton` of the type "submit". Enter in any field presses that button. */
+export const ActionForm = (attributes) => <form {...attributes} onSubmit={(event) => event.preventDefault()} />;
 
 /** Move the focus to the page's heading if it was lost because the focused button disappeared. */
 const focusHeadingIfFocusLost = () =>

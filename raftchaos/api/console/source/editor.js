@@ -7,7 +7,7 @@ import { lintGutter, setDiagnostics } from "@codemirror/lint";
 import { EditorState } from "@codemirror/state";
 import { EditorView, highlightActiveLine, keymap, lineNumbers } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
-import { parse, parseDocument, stringify } from "yaml";
+import { isMap, isSeq, parse, parseAllDocuments, stringify } from "yaml";
 
 const theme = EditorView.theme({
   "&": { height: "100%", color: "var(--ink)", backgroundColor: "var(--card)", fontSize: "13px" },
@@ -92,23 +92,67 @@ export function createEditor(container, { text, label, onChange }) {
   };
 }
 
-/** Replace each `{yaml: text}` in a form's value with the parsed text. Throws if a text is not valid YAML. */
-function parseYamlFields(value) {
-  if (value?.yaml !== undefined) return parse(value.yaml);
+/** Replace each `{yaml: text}` in the value of the field `name` with the parsed text. Throws if one is not YAML. */
+function parseYamlFields(value, name) {
+  if (value?.yaml !== undefined) {
+    try {
+      return parse(value.yaml, { logLevel: "error" });
+    } catch {
+      throw new Error(`the value of ${name} is not valid YAML: check its quotes and brackets`);
+    }
+  }
   if (!value || typeof value !== "object" || Array.isArray(value)) return value;
-  return Object.fromEntries(Object.entries(value).map(([name, member]) => [name, parseYamlFields(member)]));
+  return Object.fromEntries(Object.entries(value).map(([name, member]) => [name, parseYamlFields(member, name)]));
 }
 
 /** Return a step of an experiment as YAML. */
 export const stepToYaml = (step) => stringify([parseYamlFields(step)]);
 
+/** The text of an experiment has a mistake that keeps a form from adding to it. */
+export class DraftError extends Error {}
+
+/** Return the list `spec.KEY` of an experiment. One that is missing or has no value is created. */
+function listInSpec(document, key) {
+  if (document.get("spec") == null) document.set("spec", document.createNode({}));
+  const spec = document.get("spec");
+  if (!isMap(spec)) throw new DraftError("the experiment's `spec` is not a mapping");
+  const value = spec.get(key);
+  // A single probe may be written without a list.
+  if (value == null || (key === "steadyState" && isMap(value)))
+    spec.set(key, document.createNode(value ? [value] : []));
+  const list = spec.get(key);
+  if (!isSeq(list)) throw new DraftError(`the experiment's \`${key}\` is not a list`);
+  if (!list.items.length) list.flow = false;
+  return list;
+}
+
+/** Append an item to a list. If its name is taken, it gets a number. */
+function appendNamed(document, list, item) {
+  const takenNames = new Set(list.items.filter(isMap).map((other) => other.get("name")));
+  let name = item.name;
+  for (let number = 2; takenNames.has(name); number++) name = `${item.name} ${number}`;
+  list.add(document.createNode({ ...item, name }));
+}
+
 /**
- * Return the text of an experiment with a step appended, preserving comments and order. Throws if the text is invalid.
+ * Return a text with a step appended to its first experiment, preserving comments and order. With `pageUrl`, that
+ * experiment also gets a probe for the page, unless it has one. Throws DraftError if the text does not allow that.
  */
-export function appendStep(text, step) {
-  const document = parseDocument(text);
-  if (document.errors.length) throw document.errors[0];
-  if (document.hasIn(["spec", "steps"])) document.addIn(["spec", "steps"], document.createNode(parseYamlFields(step)));
-  else document.setIn(["spec", "steps"], document.createNode([parseYamlFields(step)]));
-  return document.toString({ lineWidth: 110 });
+export function appendStep(text, step, pageUrl) {
+  const documents = parseAllDocuments(text);
+  const error = documents.flatMap((document) => document.errors)[0];
+  if (error) throw new DraftError(`the experiment is not valid YAML near line ${error.linePos[0].line}`);
+  const document = documents.find((candidate) => candidate.get("kind") === "ChaosOrchestration");
+  if (!document) throw new DraftError("the text has no document of the kind `ChaosOrchestration`");
+  if (pageUrl) {
+    const probes = listInSpec(document, "steadyState");
+    if (!probes.items.some((probe) => isMap(probe) && probe.getIn(["parameters", "url"]) === pageUrl))
+      appendNamed(document, probes, { name: "the page works", type: "http", parameters: { url: pageUrl } });
+  }
+  appendNamed(document, listInSpec(document, "steps"), parseYamlFields(step));
+  try {
+    return documents.map((each) => each.toString({ lineWidth: 110 })).join("");
+  } catch {
+    throw new DraftError("the experiment uses an alias that has no anchor");
+  }
 }

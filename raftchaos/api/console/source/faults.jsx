@@ -1,10 +1,9 @@
 // The fault catalog, and the page of one fault with a form that adds it to the draft experiment.
-import { useEffect, useState } from "preact/hooks";
-import { loadDraft, saveDraft } from "./draft.js";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { draftToExtend, saveDraft } from "./draft.js";
 import { Fields, NumberInput } from "./form.jsx";
 import { useQuery } from "./live.js";
-import { Card, Loading, PageTitle, ProblemAlert } from "./components.jsx";
-import { capitalize } from "./format.js";
+import { ApiMessage, Card, Loading, PageTitle, ProblemAlert, TextWithCode } from "./components.jsx";
 
 // These are pairs of `[title, predicate]`. A fault belongs to the first group that it matches.
 const GROUPS = [
@@ -15,15 +14,17 @@ const GROUPS = [
   ["Processes, disks, memory and clocks", () => true],
 ];
 
+/** Return what a search looks at: the name of a fault, also as words, its symptom and its summary. */
+const searchableText = ({ type, symptom, summary }) =>
+  [type, type.replaceAll("_", " "), symptom === "other" ? "" : symptom, summary].join(" ").toLowerCase();
+
 /** The searchable catalog of all faults. */
 export function Faults() {
   const { data, problem } = useQuery("/faults", { seconds: Infinity, events: false });
   const [searchText, setSearchText] = useState("");
   const words = searchText.toLowerCase().split(/\s+/);
   const matchingFaults =
-    data?.faults.filter((fault) =>
-      words.every((word) => `${fault.type} ${fault.summary}`.toLowerCase().includes(word)),
-    ) ?? [];
+    data?.faults.filter((fault) => words.every((word) => searchableText(fault).includes(word))) ?? [];
   const groups = Map.groupBy(matchingFaults, (fault) => GROUPS.find(([, matches]) => matches(fault))[0]);
   return (
     <>
@@ -48,7 +49,9 @@ export function Faults() {
             {groups.get(name).map((fault) => (
               <li key={fault.type}>
                 <a href={`#/faults/${encodeURIComponent(fault.type)}`}>{fault.type}</a>
-                <span class="soft">{capitalize(fault.summary)}</span>
+                <span class="soft">
+                  <ApiMessage text={fault.summary} />
+                </span>
                 {fault.unsupportedReason && (
                   <span class="state doubt" title={fault.unsupportedReason}>
                     not on {data.node}
@@ -76,10 +79,10 @@ export function Fault({ name }) {
     );
   return (
     <>
-      <PageTitle subtitle={capitalize(fault.summary)}>{fault.type}</PageTitle>
+      <PageTitle subtitle={<ApiMessage text={fault.summary} />}>{fault.type}</PageTitle>
       {fault.unsupportedReason && (
         <p class="notice">
-          <strong>Not on {data.node}:</strong> {fault.unsupportedReason}
+          <strong>Not on {data.node}:</strong> <TextWithCode text={fault.unsupportedReason} />
         </p>
       )}
       <StepForm key={fault.type} fault={fault} />
@@ -91,6 +94,9 @@ function StepForm({ fault }) {
   const { data: cluster } = useQuery("/nodes", { seconds: 60, events: false });
   const [seconds, setSeconds] = useState(30);
   const [parameters, setParameters] = useState({});
+  const [pageUrl, setPageUrl] = useState("");
+  // The form stays for a moment after its step is added, and a double click would add another.
+  const isAdded = useRef(false);
   const [editorModule, setEditorModule] = useState(null);
   const [problem, setProblem] = useState(null);
   useEffect(() => void import("./editor.js").then(setEditorModule, setProblem), []);
@@ -103,8 +109,11 @@ function StepForm({ fault }) {
   const proxies = [...new Set(cluster?.nodes.flatMap((node) => node.proxies))].sort();
   const submit = (event) => {
     event.preventDefault();
+    if (isAdded.current) return;
     try {
-      saveDraft(editorModule.appendStep(loadDraft(), step));
+      const url = pageUrl.trim();
+      saveDraft(editorModule.appendStep(draftToExtend({ hasPage: Boolean(url) }), step, url));
+      isAdded.current = true;
       location.hash = "#/new";
     } catch (error) {
       setProblem(error);
@@ -119,6 +128,21 @@ function StepForm({ fault }) {
   return (
     <form class="columns" onSubmit={submit}>
       <Card title="Parameters">
+        <div class="field text">
+          <label for="page">Page to check</label>
+          <input
+            id="page"
+            type="url"
+            placeholder="http://shop.example/cart"
+            value={pageUrl}
+            onInput={(event) => setPageUrl(event.target.value)}
+            aria-describedby="page-about"
+          />
+          <span class="about" id="page-about">
+            The experiment requests this page, and fails if it stops working. Leave it empty to keep the probes as they
+            are.
+          </span>
+        </div>
         <div class="field number">
           <label for="seconds">durationSeconds</label>
           <NumberInput
@@ -145,6 +169,11 @@ function StepForm({ fault }) {
           {stepYaml}
         </pre>
         <ProblemAlert problem={problem} />
+        {editorModule && problem instanceof editorModule.DraftError && (
+          <p>
+            <a href="#/new">Correct it in the editor</a>, then add the step.
+          </p>
+        )}
         <button class="primary" disabled={!editorModule}>
           Add to the experiment
         </button>

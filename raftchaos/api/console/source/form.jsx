@@ -1,6 +1,7 @@
 // A form that is generated from the JSON schema of a fault's parameters. Its value contains only what the user filled
 // in.
 import { useState } from "preact/hooks";
+import { TextWithCode } from "./components.jsx";
 
 /** Return a schema with references and nullability resolved, and with `kind` set to the type of input that it needs. */
 function resolveField(schema, defs) {
@@ -61,7 +62,7 @@ export function Fields({ schema, defs = schema.$defs ?? {}, value, onChange, sug
 function Field({ id, name, field, defs, suggestions, required, value, onChange }) {
   const description = field.description && (
     <span class="about" id={`${id}-about`}>
-      {field.description}
+      <TextWithCode text={field.description} />
     </span>
   );
   if (field.kind === "part") {

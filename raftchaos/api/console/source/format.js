@@ -3,8 +3,9 @@
 const oneDecimalFormat = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
 const integerFormat = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const twoDigitFormat = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
-const fourDigitFormat = new Intl.NumberFormat("en", { maximumSignificantDigits: 4, notation: "compact" });
-const scientificFormat = new Intl.NumberFormat("en", { maximumSignificantDigits: 4, notation: "engineering" });
+const fourDigitFormat = new Intl.NumberFormat("en", { maximumSignificantDigits: 4 });
+// This is enough to tell close ticks apart, and hides the rounding errors of their sums.
+const tickFormat = new Intl.NumberFormat("en", { maximumSignificantDigits: 12 });
 const dayAndTimeFormat = new Intl.DateTimeFormat("en-GB", {
   day: "numeric",
   month: "short",
@@ -24,11 +25,12 @@ function formatMeasurement(value) {
   return twoDigitFormat.format(Math.abs(value) < 5e-5 ? 0 : value);
 }
 
-/** Format the value of a tick, as "12.25" or "1.5K". Ticks are round numbers, but may be close to each other. */
-export const formatTick = (value) => fourDigitFormat.format(Math.abs(value) < 1e-9 ? 0 : value);
+/** Format the value of a tick, as "12.25" or "1,500". Ticks are round numbers, but may be close to each other. */
+export const formatTick = (value) => tickFormat.format(Math.abs(value) < 1e-9 ? 0 : value);
 
-/** Format a value of unknown scale, such as that of an objective, as "0.9995", "0.00002" or "1.5E9". */
-const formatUnitless = (value) => (Math.abs(value) >= 1e6 ? scientificFormat.format(value) : formatTick(value));
+/** Format a value of unknown scale as the sentences of the API do: "0.9995" or "2,109,728,327". */
+const formatUnitless = (value) =>
+  (Math.abs(value) >= 1000 ? integerFormat : fourDigitFormat).format(Math.abs(value) < 1e-9 ? 0 : value);
 
 /** Format a value with a unit of the analytics API, as "12.4 ms" or "240/min". A ratio becomes a percentage. */
 export function formatQuantity(value, unit = "", format = unit ? formatMeasurement : formatUnitless) {

@@ -3,10 +3,10 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { encodePath, post, usePostOnce } from "./api.js";
 import { isEmptyDraft, loadDraft, newDraft, saveDraft } from "./draft.js";
 import { PEER, useQuery } from "./live.js";
-import { ActionButton, Card, PageTitle, ProblemAlert, StateBadge } from "./components.jsx";
+import { ActionButton, ApiMessage, Card, PageTitle, ProblemAlert, StateBadge, TextWithCode } from "./components.jsx";
 import { reachableNames, requestFromNodes } from "./peers.js";
 import { useHasRole } from "./session.js";
-import { capitalize, formatCount, formatDuration, formatNames, formatNumber, formatParameters } from "./format.js";
+import { formatCount, formatDuration, formatNames, formatNumber, formatParameters } from "./format.js";
 
 const NO_PROBLEMS = [];
 // The text is validated after the user has stopped typing for this long.
@@ -140,12 +140,14 @@ function GettingStarted({ onReplaceText }) {
       {templates.length > 0 && (
         <Card title="Or start from a question">
           <ul class="faults one">
-            {templates.map(({ name, question: seriesPath, text }) => (
+            {templates.map(({ name, question, text }) => (
               <li key={name}>
                 <ActionButton class="plain" needs={PEER} perform={async () => onReplaceText(text)}>
                   {name}
                 </ActionButton>
-                <span class="soft">{seriesPath}</span>
+                <span class="soft">
+                  <TextWithCode text={question} />
+                </span>
               </li>
             ))}
           </ul>
@@ -221,8 +223,14 @@ const ProblemList = ({ problems, onGoToLine }) => (
             </button>
           )}
           {problem.path && <code>{problem.path}</code>}
-          <p>{capitalize(problem.message)}</p>
-          {problem.hint && <p class="soft">{problem.hint}</p>}
+          <p>
+            <ApiMessage text={problem.message} />
+          </p>
+          {problem.hint && (
+            <p class="soft">
+              <TextWithCode text={problem.hint} />
+            </p>
+          )}
         </li>
       ))}
     </ul>

@@ -2,7 +2,7 @@
 import { useRef, useState } from "preact/hooks";
 import { encodePath, post, request } from "./api.js";
 import { useQuery } from "./live.js";
-import { ActionButton, Card, Loading, PageTitle, Table } from "./components.jsx";
+import { ActionButton, ActionForm, Card, Loading, PageTitle, Table } from "./components.jsx";
 import { useHasRole } from "./session.js";
 import { formatNames, formatNumber } from "./format.js";
 
@@ -128,8 +128,14 @@ function useRequestRates(data) {
   return rates.current;
 }
 
+const NO_PROXY = { name: "", listen: "127.0.0.1:0", upstream: "", cluster: "" };
+
 function AddProxy({ node }) {
-  const [values, setValues] = useState({ name: "", listen: "127.0.0.1:0", upstream: "", cluster: "" });
+  const [values, setValues] = useState(NO_PROXY);
+  const addProxy = async () => {
+    await post(encodePath`/proxies?node=${node}`, values);
+    setValues(NO_PROXY);
+  };
   const renderField = (name, label, example) => (
     <label>
       {label}
@@ -145,19 +151,15 @@ function AddProxy({ node }) {
   return (
     <details>
       <summary>Add a proxy on {node}</summary>
-      <form class="inline" onSubmit={(event) => event.preventDefault()}>
+      <ActionForm class="inline">
         {renderField("name", "Name", "payments")}
         {renderField("listen", "Clients use", "127.0.0.1:0")}
         {renderField("upstream", "Service", "127.0.0.1:9001")}
         {renderField("cluster", "Ports for its cluster, if any", "127.0.0.1:19093-19100")}
-        <ActionButton
-          class="primary"
-          disabled={!(values.name && values.listen && values.upstream)}
-          perform={() => post(encodePath`/proxies?node=${node}`, values)}
-        >
+        <ActionButton class="primary" type="submit" perform={addProxy}>
           Add
         </ActionButton>
-      </form>
+      </ActionForm>
     </details>
   );
 }

@@ -2,23 +2,34 @@
 import { useState } from "preact/hooks";
 import { encodePath, post, request, usePostOnce } from "./api.js";
 import { useQuery } from "./live.js";
-import { ActionButton, Card, Loading, PageTitle, RelativeTime, StateBadge, Table } from "./components.jsx";
+import {
+  ActionButton,
+  ActionForm,
+  ApiMessage,
+  Card,
+  Loading,
+  PageTitle,
+  RelativeTime,
+  StateBadge,
+  Table,
+} from "./components.jsx";
 import { useHasRole } from "./session.js";
-import { formatDate } from "./format.js";
+import { formatDate, formatDuration, formatNames } from "./format.js";
 
 export function Schedules() {
   const { data, problem } = useQuery("/schedules");
   const isOperator = useHasRole("operator");
-  const renderLastFiring = ({ firings }) => {
-    const firing = firings.at(-1);
-    if (!firing) return "–";
-    return firing.task ? (
-      <a href={encodePath`#/tasks/${firing.task}`}>
-        <RelativeTime ms={firing.atMs} />
-      </a>
-    ) : (
+  const latestTasks = new Map(Object.entries(data?.latestTasks ?? {}));
+  const renderLatestTask = ({ name, firings }) => {
+    // A schedule remembers its firings for longer than the cluster keeps their tasks.
+    const latest = latestTasks.get(name) ?? firings.findLast((firing) => firing.task);
+    if (!latest) return "none yet";
+    return (
       <>
-        <RelativeTime ms={firing.atMs} />: {firing.reason}
+        {latest.outcome && <StateBadge state={latest.outcome} />}{" "}
+        <a href={encodePath`#/tasks/${latest.task}`}>
+          <RelativeTime ms={latest.atMs} />
+        </a>
       </>
     );
   };
@@ -83,11 +94,9 @@ export function Schedules() {
                     <RelativeTime ms={schedule.upcomingMs[0]} />
                   ),
               ],
-              ["Last", renderLastFiring],
-              [
-                "Question",
-                (schedule) => (schedule.description ? <span class="soft">{schedule.description}</span> : "–"),
-              ],
+              ["Last run", renderLatestTask],
+              ["Skipped", ({ firings }) => renderSkips(firings)],
+              ["Experiment", (schedule) => <ScheduledExperiment schedule={schedule} />],
               ...(isOperator ? [["Actions", renderActions]] : []),
             ]}
           />
@@ -99,6 +108,38 @@ export function Schedules() {
     </>
   );
 }
+
+/** Show how many of the recent firings of a schedule started nothing, and why the latest of those did not. */
+export function renderSkips(firings) {
+  const skips = firings.filter((firing) => !firing.task);
+  if (!skips.length) return "–";
+  return (
+    <>
+      <StateBadge state={firings.at(-1).task ? "skipped" : "paused"}>
+        {skips.length} of the last {firings.length}
+      </StateBadge>
+      <p class="soft">
+        <ApiMessage text={skips.at(-1).reason} /> (<RelativeTime ms={skips.at(-1).atMs} />)
+      </p>
+    </>
+  );
+}
+
+const ScheduledExperiment = ({ schedule: { description, steps } }) => (
+  <>
+    {description && <p class="soft">{description}</p>}
+    <details>
+      <summary>{formatNames([...new Set(steps.flatMap((step) => step.faultTypes))])}</summary>
+      <ol>
+        {steps.map((step, index) => (
+          <li key={index}>
+            {step.name}: {step.faultTypes.join(", ")} for {formatDuration(step.durationSeconds)}
+          </li>
+        ))}
+      </ol>
+    </details>
+  </>
+);
 
 function Freezes() {
   const { data, problem } = useQuery("/freezes");
@@ -140,6 +181,7 @@ function AddFreeze() {
       <input
         type={type}
         name={name}
+        required={name !== "reason"}
         value={values[name]}
         onInput={(event) => setValues({ ...values, [name]: event.target.value })}
       />
@@ -156,14 +198,14 @@ function AddFreeze() {
   return (
     <details>
       <summary>Add a freeze</summary>
-      <form class="inline" onSubmit={(event) => event.preventDefault()}>
+      <ActionForm class="inline">
         {renderField("from", "From", "datetime-local")}
         {renderField("to", "Until", "datetime-local")}
         {renderField("reason", "Why", "text")}
-        <ActionButton class="primary" disabled={!values.from || !values.to} perform={addFreeze}>
+        <ActionButton class="primary" type="submit" perform={addFreeze}>
           Keep it free
         </ActionButton>
-      </form>
+      </ActionForm>
     </details>
   );
 }

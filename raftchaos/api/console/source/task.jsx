@@ -1,6 +1,6 @@
 // The page of one task: its live progress while it runs, and its results afterwards.
 import { useContext, useEffect, useRef } from "preact/hooks";
-import { encodePath, openApiPage, post, usePostOnce } from "./api.js";
+import { downloadPage, encodePath, post, usePostOnce } from "./api.js";
 import { Connectivity, PEER, useQuery } from "./live.js";
 import { UnconfirmedFaults } from "./reverts.jsx";
 import {
@@ -12,6 +12,7 @@ import {
   RelativeTime,
   StateBadge,
   Table,
+  TextWithCode,
 } from "./components.jsx";
 import { MovedMetrics } from "./moved.jsx";
 import { Operations } from "./proxies.jsx";
@@ -108,8 +109,12 @@ function TaskActions({ task }) {
     return (
       <>
         {isOperator && <ActionButton perform={rerun}>Run again</ActionButton>}
-        <ActionButton class="primary" needs={PEER} perform={() => openApiPage(encodePath`/tasks/${task.id}/page`)}>
-          Report
+        <ActionButton
+          class="primary"
+          needs={PEER}
+          perform={() => downloadPage(encodePath`/tasks/${task.id}/page`, task.id)}
+        >
+          Download the report
         </ActionButton>
       </>
     );
@@ -177,13 +182,13 @@ function Verdict({ task, report }) {
         <OutcomeBadge task={task} />{" "}
         <strong>
           {!breach && stalePrefix}
-          {headline}
+          <TextWithCode text={headline || ""} />
         </strong>
       </p>
       {breach && (conclusion || !ended) && (
         <p>
           {stalePrefix}
-          {!ended && progressText} {conclusion}
+          {!ended && progressText} <TextWithCode text={conclusion || ""} />
         </p>
       )}
       <UnconfirmedFaults faults={task.unconfirmedFaults} />

@@ -1,5 +1,5 @@
 // The experiments page: a paginated list of tasks, with the running ones first and then the newest.
-import { useRef, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { useQuery } from "./live.js";
 import { Card, Loading, OutcomeBadge, PageTitle, RelativeTime, Table } from "./components.jsx";
@@ -10,8 +10,17 @@ const FIRST_PAGE_SIZE = 50;
 // This is the most that the API returns at once.
 const MAX_PAGE_SIZE = 200;
 
+// The cluster is asked after the user has stopped typing for this long.
+const DEBOUNCE_MS = 250;
+
 export function Tasks() {
   const isOperator = useHasRole("operator");
+  const [typedText, setTypedText] = useState("");
+  const [search, setSearch] = useState("");
+  useEffect(() => {
+    const timer = setTimeout(() => setSearch(typedText.trim()), DEBOUNCE_MS);
+    return () => clearTimeout(timer);
+  }, [typedText]);
   return (
     <>
       <PageTitle
@@ -25,8 +34,17 @@ export function Tasks() {
       >
         Experiments
       </PageTitle>
+      <input
+        type="search"
+        class="search"
+        aria-label="Find an experiment"
+        placeholder="Find by name, question or outcome: checkout failed …"
+        maxLength={200}
+        value={typedText}
+        onInput={(event) => setTypedText(event.target.value)}
+      />
       <Card>
-        <TaskListPage after="" />
+        <TaskListPage key={search} search={search} after="" />
       </Card>
     </>
   );
@@ -36,21 +54,27 @@ export function Tasks() {
  * The tasks after the one with the ID `after`, and on request the following pages. Each page starts where the previous
  * one ends now, because new tasks push the older ones back.
  */
-function TaskListPage({ after }) {
+function TaskListPage({ search, after }) {
   const [showsOlder, setShowsOlder] = useState(false);
   const latestData = useRef(null);
   const isFirst = after === "";
   const listPath = isFirst
     ? `/tasks?limit=${FIRST_PAGE_SIZE}`
     : `/tasks?limit=${MAX_PAGE_SIZE}&after=${encodeURIComponent(after)}`;
-  const { data: fetchedData, problem } = useQuery(listPath, { seconds: isFirst ? 10 : Infinity, events: isFirst });
+  const { data: fetchedData, problem } = useQuery(listPath + (search && encodePath`&search=${search}`), {
+    seconds: isFirst ? 10 : Infinity,
+    events: isFirst,
+  });
   // The rows stay in place while the page is fetched from a new start.
   const data = (latestData.current = fetchedData ?? (problem ? null : latestData.current));
   if (!data) return <Loading problem={problem} />;
   return (
     <>
-      <TaskTable tasks={data.tasks} emptyMessage="None has run yet." />
-      {data.next && showsOlder && <TaskListPage after={data.next} />}
+      <TaskTable
+        tasks={data.tasks}
+        emptyMessage={search ? "No experiment matches this search." : "None has run yet."}
+      />
+      {data.next && showsOlder && <TaskListPage search={search} after={data.next} />}
       {data.next && !showsOlder && (
         <button type="button" onClick={() => setShowsOlder(true)}>
           Older ones

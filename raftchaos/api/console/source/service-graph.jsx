@@ -1,0 +1,143 @@
+// The map of services as a layered graph, which fits the width of its card.
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { summarizeCall } from "./matrix.jsx";
+
+// The sizes of the graph, in pixels. A column is a box and the gap beside it.
+const MAX_COLUMN_WIDTH = 270;
+const MIN_COLUMN_WIDTH = 170;
+const GAP_SHARE = 0.25;
+const BOX_HEIGHT = 46;
+const ROW_GAP = 22;
+const CHARACTER_WIDTH = 8.3;
+
+export const REMARKS = { external: "outside", unidentified: "unknown program", notListening: "nothing listens" };
+export const clientOf = (link) => link.service ?? "(unknown)";
+
+/** Shorten a text in the middle, because the names of related services often differ only at their end. */
+function shorten(text, width) {
+  const length = Math.floor(width / CHARACTER_WIDTH);
+  if (text.length <= length) return text;
+  const half = Math.floor((length - 1) / 2);
+  return `${text.slice(0, half)}…${text.slice(-half)}`;
+}
+
+/** Return a ref for an element, and the element's current width in pixels. */
+function useWidth() {
+  const ref = useRef(null);
+  const [width, setWidth] = useState(Infinity);
+  useLayoutEffect(() => {
+    // The width changes the height of the graph, which must not happen while the observers are being notified.
+    const observer = new ResizeObserver(([entry]) => requestAnimationFrame(() => setWidth(entry.contentRect.width)));
+    observer.observe(ref.current);
+    return () => observer.disconnect();
+  }, []);
+  return [ref, width];
+}
+
+/** Return a box for each end of the links, with the boxes that it calls. */
+function buildGraph(links) {
+  const boxes = new Map();
+  const boxFor = (name, locations) => {
+    if (!boxes.has(name)) boxes.set(name, { name, locations: new Set(), callees: new Set(), column: 0 });
+    for (const location of locations) boxes.get(name).locations.add(location);
+    return boxes.get(name);
+  };
+  for (const link of links) {
+    const remark = REMARKS[link.dependencyKind];
+    const client = boxFor(clientOf(link), link.nodes);
+    const server = boxFor(link.dependency, remark ? [remark] : link.dependencyNodes);
+    server.isAddress = Boolean(remark);
+    client.callees.add(server);
+  }
+  return [...boxes.values()];
+}
+
+/**
+ * Place each box to the right of its callers (longest-path layering). A call that closes a cycle points back.
+ * Returns the widths of a box and a gap, which shrink towards `availableWidth` as long as names stay readable.
+ */
+function placeBoxes(boxes, availableWidth) {
+  const visited = new Set();
+  const callersFirst = [];
+  const visit = (box) => {
+    if (visited.has(box)) return;
+    visited.add(box);
+    box.callees.forEach(visit);
+    callersFirst.unshift(box);
+  };
+  boxes.forEach(visit);
+  callersFirst.forEach((box, position) => {
+    for (const callee of box.callees)
+      if (callersFirst.indexOf(callee) > position) callee.column = Math.max(callee.column, box.column + 1);
+  });
+  const columnCount = Math.max(...boxes.map((box) => box.column)) + 1;
+  const columnWidth = Math.min(Math.max(availableWidth / columnCount, MIN_COLUMN_WIDTH), MAX_COLUMN_WIDTH);
+  const columnGap = GAP_SHARE * columnWidth;
+  const boxWidth = columnWidth - columnGap;
+  const rowCounts = [];
+  for (const box of boxes) {
+    const row = rowCounts[box.column] ?? 0;
+    rowCounts[box.column] = row + 1;
+    box.x = columnGap / 2 + box.column * (boxWidth + columnGap);
+    box.y = ROW_GAP + row * (BOX_HEIGHT + ROW_GAP);
+  }
+  return { boxWidth, columnGap };
+}
+
+/** Return the SVG path of a call. Unless it leads to the next column, it runs between the rows, past other boxes. */
+function arrowPath(from, to, { boxWidth, columnGap }) {
+  const startX = from.x + boxWidth;
+  const startY = from.y + BOX_HEIGHT / 2;
+  const endY = to.y + BOX_HEIGHT / 2;
+  const leavingX = startX + columnGap / 2;
+  const enteringX = to.x - columnGap / 2;
+  const enterFrom = (y) => `C${enteringX},${y} ${enteringX},${endY} ${to.x},${endY}`;
+  if (to.column === from.column + 1) return `M${startX},${startY} ${enterFrom(startY)}`;
+  const laneY = from.y - ROW_GAP / 2;
+  const inset = to.column > from.column ? columnGap : 0;
+  const leave = `C${leavingX},${startY} ${leavingX},${laneY} ${startX + inset},${laneY}`;
+  return `M${startX},${startY} ${leave} H${to.x - inset} ${enterFrom(laneY)}`;
+}
+
+export function ServiceGraph({ links, cells }) {
+  const boxes = buildGraph(links);
+  const [containerRef, availableWidth] = useWidth();
+  const { boxWidth, columnGap } = placeBoxes(boxes, availableWidth);
+  const width = Math.max(...boxes.map((box) => box.x)) + boxWidth + columnGap / 2;
+  const height = Math.max(...boxes.map((box) => box.y)) + BOX_HEIGHT + ROW_GAP;
+  return (
+    <div
+      ref={containerRef}
+      class="service-graph"
+      role="img"
+      aria-label="A map of the calls in the table below"
+      tabIndex={0}
+    >
+      <svg width={width} viewBox={`0 0 ${width} ${height}`}>
+        <marker id="arrowhead" markerWidth="6" markerHeight="6" refX="6" refY="3" orient="auto">
+          <polygon points="0,0 6,3 0,6" />
+        </marker>
+        {boxes.map((box) => (
+          <g key={box.name} class={box.isAddress ? "address" : ""}>
+            <title>{box.name}</title>
+            {[...box.callees].map((callee) => (
+              <path
+                key={callee.name}
+                d={arrowPath(box, callee, { boxWidth, columnGap })}
+                class={summarizeCall(cells, box.name, callee.name)?.tone}
+                marker-end="url(#arrowhead)"
+              />
+            ))}
+            <rect x={box.x} y={box.y} width={boxWidth} height={BOX_HEIGHT} rx="6" />
+            <text x={box.x + boxWidth / 2} y={box.y + BOX_HEIGHT / 2} dy="-0.2em">
+              {shorten(box.name, boxWidth)}
+            </text>
+            <text x={box.x + boxWidth / 2} y={box.y + BOX_HEIGHT / 2} dy="1.1em" class="location">
+              {shorten([...box.locations].sort().join(", "), boxWidth)}
+            </text>
+          </g>
+        ))}
+      </svg>
+    </div>
+  );
+}
