@@ -188,13 +188,13 @@ async def test_the_lease_ends_a_frozen_delay_without_any_process(hosts: TwoHosts
 KILLED_INJECTION = """
 import asyncio, os, pkgutil, signal, sys
 from pathlib import Path
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
 from tests.support.host.fault_driver import FaultDriver
 
 namespace, folder, stage = sys.argv[1:]
 capabilities.has_netem = lambda: False
 module_name, function_name = stage.split(":")
-module = pkgutil.resolve_name(f"raftchaos.faults.network.{module_name}")
+module = pkgutil.resolve_name(f"raftchaos.faults.{module_name}")
 function = getattr(module, function_name)
 
 def call_and_die(*arguments, **options):
@@ -213,7 +213,13 @@ asyncio.run(main())
 
 @pytest.mark.parametrize(
     "stage",
-    ["tun:create_device", "tun:attach", "delay_process.spawn:start", "nftables:import_ruleset", "nftables:delete"],
+    [
+        "netstack.tun:create_device",
+        "netstack.tun:attach",
+        "network.delay_process.spawn:start",
+        "netstack.nftables:import_ruleset",
+        "netstack.nftables:delete",
+    ],
 )
 async def test_sigkill_at_any_stage_leaves_nothing(
     hosts: TwoHosts, make: FaultFactory, tmp_path: Path, stage: str

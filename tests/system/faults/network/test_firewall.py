@@ -78,7 +78,7 @@ CONNECT = f"sock = socket.create_connection(('{TwoHosts.THERE[0]}', {PORT}))"
 PRINT_REFUSAL = """
 import sys
 from raftchaos.common.errors import Refused
-from raftchaos.faults.network import netns
+from raftchaos.faults.netstack import netns
 from raftchaos.faults.redirect.firewall import check_firewall
 from raftchaos.faults.traffic import Client
 try:

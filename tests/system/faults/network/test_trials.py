@@ -19,7 +19,7 @@ TRIED_WITH_NFT = ("nftables", "socketMatch", "redirectRules", "transparentProxy"
 TRIED_OTHERWISE = ("ownedTables", "socketDestroy", "trafficControl", "packetDelay")
 EXAMINE = """
 import json, sys
-from raftchaos.faults.runtime import capabilities
+from raftchaos.faults.requirements import capabilities
 print(json.dumps({name: capabilities.examine(name) for name in sys.argv[1:]}))
 """
 
