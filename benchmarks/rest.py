@@ -6,7 +6,8 @@
 With `--against`, an observer of this installation is compared with one of another, each in a cluster with three voters.
 Memory is the median of the anonymous memory of all its processes. CPU time includes the processes that have exited, and
 so the fits of the forecasts. Bytes include the headers of the packets. Afterwards, stand-ins for further observers join
-both clusters, which shows what each costs the leader. This takes about eight minutes more, and needs `ss`.
+both clusters, which shows what each costs the leader. This takes about eight minutes more, and needs `ss`. The
+stand-ins import internal modules, so pass `--stand-ins 0` if the other installation is 0.4.0.
 
 Otherwise, the peer is the one of the pytest fixture. `ready_s` is the time from its first use until it has a proxy, and
 `start_cpu_s` is the CPU time of its processes until then. Memory is the proportional set size, which shrinks if other

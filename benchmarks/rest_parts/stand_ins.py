@@ -3,19 +3,17 @@
     python stand_ins.py COUNT ADDRESS TOKEN_FILE FOLDER
 
 Each has the real replica and sends all messages of a resting peer, but has no API, executor or child process. The
-program prints a line once all have registered. The measured installation runs it, and may be 0.3.0.
+program prints a line once all have registered. The measured installation runs it, so it needs this checkout's
+modules.
 """
 
 from __future__ import annotations
 
 import asyncio
-import importlib
-import importlib.util
 import resource
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
 
 import uvloop
 
@@ -26,14 +24,14 @@ from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.node.agent.lease_renewer import LeaseRenewer
 from raftchaos.node.agent.registration import Registration
+from raftchaos.node.agent.state_comparison import StateComparison
 from raftchaos.node.config import PeerSettings
 from raftchaos.node.context import PeerContext
 from raftchaos.node.data_directory import DataDirectory
+from raftchaos.node.health.reports import HealthReports
+from raftchaos.node.joining import join
 from raftchaos.node.log_clock import LogClock
 from raftchaos.node.security.identity import PeerIdentity
-
-IS_0_3_0 = importlib.util.find_spec("raftchaos.node.joining.join") is None
-joining = importlib.import_module(f"raftchaos.peer.lifecycle.{'membership' if IS_0_3_0 else 'join'}")
 
 
 async def add_observer(
@@ -54,13 +52,12 @@ async def add_observer(
     name = f"stand-in-{number}"
     host = f"127.0.{1 + number // 200}.{1 + number % 200}"
     port = int(seed.rpartition(":")[2])
-    join: Any = seed if IS_0_3_0 else (seed,)
     settings = PeerSettings(
         name=name,
         data_dir=folder / name,
         listen=f"{host}:{port}",
         raft_listen=f"{host}:{port + 1}",
-        join=join,
+        join=(seed,),
         observer=True,
         token_file=token_file,
     )
@@ -70,7 +67,7 @@ async def add_observer(
     tls_identity = PeerIdentity(settings, directory.path, identity.directory_id, clock, "")
     machine = ReplicatedState()
     log_clock = LogClock(clock, machine)
-    replica = await joining.open_replica(settings, directory, machine, tls_identity, log_clock)
+    replica = await join.open_replica(settings, directory, machine, tls_identity, log_clock)
     replica.nodes = lambda: machine.state.nodes
     peer = PeerContext(name, identity.incarnation, identity.directory_id, log=replica, machine=machine, clock=log_clock)
     lease_renewer = LeaseRenewer(peer, health=tuple)
@@ -80,22 +77,18 @@ async def add_observer(
     )
     registration = Registration(peer, describe=lambda: command, clean=lambda: True)
     group.create_task(lease_renewer.run())
-    if not IS_0_3_0:
-        from raftchaos.node.agent.state_comparison import StateComparison
-        from raftchaos.node.health.reports import HealthReports
-
-        report = NodeWarnings(
-            node=name,
-            now_ms=0,
-            warnings=warnings,
-            is_analyst_down=False,
-            health_score=100.0,
-            fault_free_health_score=100.0,
-        )
-        group.create_task(StateComparison(peer).run())
-        group.create_task(HealthReports(peer, lambda: report).run())
+    report = NodeWarnings(
+        node=name,
+        now_ms=0,
+        warnings=warnings,
+        is_analyst_down=False,
+        health_score=100.0,
+        fault_free_health_score=100.0,
+    )
+    group.create_task(StateComparison(peer).run())
+    group.create_task(HealthReports(peer, lambda: report).run())
     await replica.start()
-    await joining.wait_for_membership(settings, directory, replica, tls_identity)
+    await join.wait_for_membership(settings, directory, replica, tls_identity)
     group.create_task(registration.run())
     await registration.wait()
 

@@ -36,11 +36,6 @@ _ROLE_BY_COMMAND = {
     "cli.main scan": "scan",
     "capture.supervisor": "supervisors",
     "scan.proxies.process": "proxy",
-    # The processes of 0.3.0, whose scan starts a peer.
-    "scan.capture.supervisor": "supervisors",
-    "cli.main peer": "peer",
-    "proxy": "proxy",
-    "faults.reaper": "reaper",
 }
 _OTHER_ROLE = "other"
 ROLES = (*dict.fromkeys(_ROLE_BY_COMMAND.values()), _OTHER_ROLE)
@@ -108,7 +103,7 @@ def run_scan(
     report_file.unlink(missing_ok=True)
     command = [python, "-m", "raftchaos.cli.main", "scan", f"--report={report_file}"]
     command += [f"--start-timeout={START_TIMEOUT_SECONDS:g}s", f"--max-duration={_MAX_SCAN_SECONDS}s"]
-    # Without the user's settings and home folder, a scan of 0.3.0 finds no peer, and starts a temporary one.
+    # The user's settings and home folder must not affect the scan.
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTCHAOS_")}
     environment |= dict.fromkeys(_HOME_VARIABLES, str(processes.folder))
     environment[RUNTIME_DIR_VARIABLE] = str(processes.folder / "run")
