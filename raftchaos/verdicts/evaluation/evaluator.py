@@ -374,7 +374,7 @@ class SteadyStateEvaluator(Evaluator):
             if run in fault_window.runs or was_active_between(run, since_ms, until_ms)
         ]
         finding = DuringFaults(exposures(task, suspect_runs, self._now_ms), observation, pulse_view)
-        confounder = self._find_confounder(task, fault_window.runs, since_ms, until_ms)
+        confounder = self._find_confounder(task, fault_window.runs, since_ms, until_ms, observation.probe_names())
         confounder = confounder or self._find_independent_cause(task, observation.probe_names(), since_ms, until_ms)
         reason = Confounded(finding, confounder) if confounder else finding
         return evidence.outcome(
@@ -606,7 +606,7 @@ class SteadyStateEvaluator(Evaluator):
         since_ms = breach_start_ms or monitor.last_healthy_ms or faults_ended_ms - _CONFOUNDER_LOOKBACK_MS
         if result.breach is None:
             return result
-        confounder = self._find_confounder(task, (), since_ms, breach_end_ms)
+        confounder = self._find_confounder(task, (), since_ms, breach_end_ms, result.breach.probe_names() or None)
         if confounder is None and isinstance(result.breach, AfterOneShotFault):
             confounder = self._find_independent_cause(task, result.breach.probe_names(), since_ms, breach_end_ms)
         elif confounder is None:
@@ -663,9 +663,16 @@ class SteadyStateEvaluator(Evaluator):
         """Return whether all samples taken before `since_ms` have had time to arrive."""
         return self._now_ms - since_ms >= SAMPLE_DELIVERY_SECONDS * 1000
 
-    def _find_confounder(self, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int = 0) -> Confounder | None:
+    def _find_confounder(
+        self,
+        task: Task,
+        runs: Sequence[Run],
+        since_ms: int,
+        until_ms: int = 0,
+        probe_names: Collection[str] | None = None,
+    ) -> Confounder | None:
         """Return an event in this period, other than the faults, that may have caused a failure, or None."""
-        return find_confounder(self._state, task, runs, since_ms, until_ms or self._now_ms)
+        return find_confounder(self._state, task, runs, since_ms, until_ms or self._now_ms, probe_names=probe_names)
 
     def _find_independent_cause(
         self, task: Task, probe_names: Collection[str], since_ms: int, until_ms: int

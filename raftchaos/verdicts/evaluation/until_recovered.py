@@ -77,7 +77,7 @@ def outcome_until_recovered(
         reason = DuringFaults(exposures(task, window.runs, now_ms), outcome.observation)
         return evidence.outcome(Survival.UNCLEAR, first_unreplaced_target(task, window.runs) or reason)
     finding = NotRecoveredUnderFault(step.name, limit_ms / 1000, outcome.observation)
-    confounder = find_confounder(state, task, window.runs, start_ms, now_ms)
+    confounder = find_confounder(state, task, window.runs, start_ms, now_ms, probe_names=finding.probe_names())
     location = BreachLocation(step_index, start_ms + limit_ms, limit_ms)
     return evidence.outcome(Survival.BROKE, Confounded(finding, confounder) if confounder else finding, location)
 

@@ -8,6 +8,7 @@ A breach with a confounder proves nothing about the service. These events are co
 - The proxy process of any node exited or hung while clients were using it.
 - Pods became unready because a fault also affected the kubelet's health probes.
 - Faults of other tasks were active, and could have reached the service (see the module `confinement`).
+  A task that has seen a recovery and has ended before the baseline began explains only the values of a metric.
 
 These events can explain any kind of failure. The module `overload` finds the confounders that explain
 only slow responses.
@@ -15,7 +16,7 @@ only slow responses.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -38,6 +39,7 @@ from raftchaos.experiments.reasons.steady_state import (
     NodeUnhealthy,
     OtherTasksActive,
 )
+from raftchaos.probes.catalog.base import EvidenceSource
 from raftchaos.proxy.catalog import ALL_PROXY_FAULTS, PROXY_FAULTS
 from raftchaos.proxy.results.effects import (
     NOT_READY_MS_COUNTER,
@@ -72,13 +74,21 @@ _AFTEREFFECT_MS: Final = 10_000
 
 
 def find_confounder(
-    state: ExecutionState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int, *, may_lag: bool = True
+    state: ExecutionState,
+    task: Task,
+    runs: Sequence[Run],
+    since_ms: int,
+    until_ms: int,
+    *,
+    probe_names: Collection[str] | None = None,
 ) -> Confounder | None:
     """Return the first confounder between `since_ms` and `until_ms`, or None if none is known.
 
-    `runs` are the runs whose effect on the service is being evaluated. `may_lag` says that the evidence may show an
-    effect only later, as a metric does. Otherwise, a task that had seen a recovery and passed explains nothing.
+    `runs` are the runs whose effect on the service is being evaluated. `probe_names` are the probes whose
+    results need an explanation, or None if that may be any of the task's.
     """
+    probes = (probe for probe in task.probes if probe_names is None or probe.name in probe_names)
+    may_lag = any(probe.traits.source is EvidenceSource.MONITORING for probe in probes)
     confounders: list[Confounder] = [
         *_interrupted_runs(runs, since_ms, until_ms),
         *_node_problems(state, task, runs, since_ms, until_ms),
@@ -192,6 +202,12 @@ def was_active_between(run: Run, since_ms: int, until_ms: int) -> bool:
     return 0 < run.active_ms <= until_ms and not 0 < run.ended_ms < since_ms
 
 
+class _EvaluationFields(Struct, rename="camel", frozen=True):
+    """The field of a finished task's evaluation that shows whether its service was seen to recover."""
+
+    time_to_recovery_ms: Count | None = None
+
+
 class _FinishedTaskFields(Struct, rename="camel"):
     """The fields of a finished task (see `cluster.state.task_summary`) that are needed to find overlaps."""
 
@@ -205,13 +221,24 @@ class _FinishedTaskFields(Struct, rename="camel"):
     """The services that the task's faults targeted."""
     namespace: str = ""
     confined_to: tuple[str, ...] = ()
+    evaluation: _EvaluationFields = _EvaluationFields()
+
+    @property
+    def has_seen_recovery(self) -> bool:
+        """Whether the service was healthy after the faults, whatever it did under them."""
+        has_passed = self.verdict is Verdict.PASSED and self.recovery_started_ms > 0
+        return has_passed or self.evaluation.time_to_recovery_ms is not None
 
 
 def _other_tasks(
     state: ExecutionState, task: Task, since_ms: int, until_ms: int, may_lag: bool
 ) -> Iterator[Confounder]:
-    """Yield a confounder if faults that could reach the task's service were active in the period or shortly before."""
+    """Yield a confounder if faults that could reach the task's service were active in the period or shortly before.
+
+    `may_lag` says that the evidence may show an effect long after it has ended.
+    """
     since_ms -= _AFTEREFFECT_MS
+    baseline_since_ms = max(task.submitted_ms, task.approved_ms, task.baseline_since_ms)
     unreverted_tasks = {record.id.task for record in state.unreverted_runs.values() if record.is_known_active}
     task_ids = unreverted_tasks | {
         run.id.task for run in state.runs.values() if was_active_between(run, since_ms, until_ms)
@@ -220,8 +247,7 @@ def _other_tasks(
         finished = unpack(data, _FinishedTaskFields)
         if finished.ended_ms < since_ms:
             break
-        has_recovered = finished.verdict is Verdict.PASSED and finished.recovery_started_ms > 0
-        if has_recovered and finished.ended_ms <= task.submitted_ms and not may_lag:
+        if finished.has_seen_recovery and finished.ended_ms <= baseline_since_ms and not may_lag:
             continue
         if (
             finished.services

@@ -95,5 +95,5 @@ def _confound(state: ExecutionState, task: Task, failure: ServiceFinding, at_ms:
     runs = [run for run in state.runs_of(task.id) if 0 < run.active_ms <= at_ms]
     since_ms = max((run.active_ms for run in runs), default=task.started_ms)
     last_runs = [run for run in runs if run.active_ms == since_ms]
-    confounder = find_confounder(state, task, last_runs, since_ms, at_ms, may_lag=False)
+    confounder = find_confounder(state, task, last_runs, since_ms, at_ms, probe_names=failure.probe_names())
     return None if confounder is None else Confounded(failure, confounder)

@@ -17,10 +17,11 @@ from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.commands import SaveSchedule
 from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
+from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.assertions import DefectiveWrites, JobsNotDone, WritesVerified
 from raftchaos.experiments.reasons.service import ServiceCause
-from raftchaos.experiments.reasons.steady_state import NotRecoveredUnderFault
+from raftchaos.experiments.reasons.steady_state import Confounded, NotRecoveredUnderFault, OtherTasksActive
 from raftchaos.experiments.schedules import Schedule, ScheduleTiming
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.probes.results.service_activity import ServiceActivity
@@ -39,6 +40,7 @@ from tests.support.core.state_machine_driver import (
     probe,
     step,
 )
+from tests.support.reasons import about_seconds, assert_reason, codes, reasons_of_type, slowed
 from tests.support.service_records import CALLS, FAILING_SHOP, RECONNECTING, SHOP, WORKER, activity, exited, link, page
 
 AROUND_FAULTS = (ProbePhase.BEFORE, ProbePhase.AFTER)
@@ -246,16 +248,56 @@ def test_damage_keeps_the_names_by_which_it_is_found_if_a_secret_spells_them() -
     assert concealer_of(experiment, ()).conceal(damage) == damage
 
 
-def test_a_task_that_has_passed_does_not_explain_a_crash_in_the_next() -> None:
-    driver = ObservedDriver(behaves(SHOP, SHOP, SHOP))
-    summary = replace(driver.finish("t"), services=("shop",))
+def after_task(previous: Behavior, **changes: Any) -> ObservedDriver:
+    """Return a cluster whose task "t" has just ended. `changes` apply to its summary."""
+    driver = ObservedDriver(previous)
+    summary = replace(driver.finish("t"), services=("shop",), **changes)
+    driver.state.finished_tasks["t"] = pack(summary)
+    return driver
+
+
+def crash_in_next_task(driver: ObservedDriver) -> FinishedTask:
+    """Run a task that takes over a baseline, and whose service crashes at once."""
+    driver.behavior = lambda _: CRASHING if any(run.live for run in driver.state.runs_of("next")) else SHOP
+    driver.begin("next")
+    earlier = replace(SHOP, is_from_earlier_task=True)
+    samples = [ProbeSample(driver.now_ms - 1000 * age, ((0, 0),), service_activity=earlier) for age in range(30, 0, -1)]
+    batch = [TaskSample("next", ProbeSource(0), sample) for sample in samples]
+    driver.services.on_samples(driver.now_ms, driver.state, "n1", batch)
+    return driver.finish("next")
+
+
+@pytest.mark.parametrize(
+    ("previous", "verdict"),
+    [
+        (behaves(SHOP, SHOP, SHOP), Verdict.PASSED),
+        (behaves(CACHED, CACHED, CACHED), Verdict.INCONCLUSIVE),
+        (behaves(SHOP, CRASHING, SHOP), Verdict.FAILED),
+    ],
+)
+def test_a_task_that_has_seen_a_recovery_does_not_explain_a_crash_in_the_next(
+    previous: Behavior, verdict: Verdict
+) -> None:
+    driver = after_task(previous)
+    assert driver.result("t").verdict is verdict
+    assert outcome(crash_in_next_task(driver)) == ("failed", ServiceCause.CRASHED)
+
+
+def test_a_task_that_has_seen_no_recovery_is_named_as_a_possible_cause() -> None:
+    task = crash_in_next_task(after_task(behaves(CACHED, CACHED, CACHED), evaluation=Evaluation()))
+    assert task.verdict == "inconclusive"
+    assert_reason(task.explanation, Confounded, interference=OtherTasksActive(NameSample.from_names(["t"])))
+
+
+@pytest.mark.parametrize(("evidence", "is_confounded"), [("answers", False), ("errors", True)])
+def test_a_task_that_has_seen_a_recovery_explains_only_a_metric_that_lags(evidence: str, is_confounded: bool) -> None:
+    driver = after_task(behaves(SHOP, SHOP, SHOP))
     driver.begin("next")
     task = driver.state.tasks["next"]
-    state = replace(driver.state, finished_tasks={"t": pack(summary)})
-    assert find_confounder(state, task, [], driver.now_ms, driver.now_ms, may_lag=False) is None
-    assert find_confounder(state, task, [], driver.now_ms, driver.now_ms) is not None
-    state = replace(state, finished_tasks={"t": pack(replace(summary, verdict=Verdict.INCONCLUSIVE))})
-    assert find_confounder(state, task, [], driver.now_ms, driver.now_ms, may_lag=False) is not None
+    probes = (probe(), replace(probe(), name="errors", type="prometheus"))
+    task = replace(task, orchestration=replace(task.orchestration, steady_state=probes))
+    confounder = find_confounder(driver.state, task, [], driver.now_ms, driver.now_ms, probe_names=[evidence])
+    assert (confounder is not None) == is_confounded
 
 
 def test_the_next_fault_waits_for_the_work_to_resume() -> None:
