@@ -421,7 +421,9 @@ def find_hang(seconds: Sequence[Second], baselines: Baselines) -> Evidence | Non
 # ---- After the faults
 
 
-def judge_recovery(seconds: Sequence[Second], baselines: Baselines, start_ms: int, since_ms: int) -> Recovery:
+def judge_recovery(
+    seconds: Sequence[Second], baselines: Baselines, start_ms: int, since_ms: int, *, is_interim: bool
+) -> Recovery:
     """Return whether each route is well again.
 
     Args:
@@ -429,12 +431,16 @@ def judge_recovery(seconds: Sequence[Second], baselines: Baselines, start_ms: in
         baselines: The routes before the first fault.
         start_ms: The start of the fault.
         since_ms: The time from which the service could recover.
+        is_interim: Whether the routes will be judged again after a further fault. One good answer then shows that a
+            route's outage is over, since a share of errors that remains will still be there.
     """
     now_ms = seconds[-1].end_ms
     tallies_by_route = _tally_routes(between(seconds, start_ms), baselines)
     frequent_routes = [name for name, usual in baselines.items() if usual.is_frequent and usual.worked]
     recoveries = [
-        _route_recovery(name, tallies_by_route.get(name, []), baselines.get(name, _NEW_ROUTE), since_ms, now_ms)
+        _route_recovery(
+            name, tallies_by_route.get(name, []), baselines.get(name, _NEW_ROUTE), since_ms, now_ms, is_interim
+        )
         for name in dict.fromkeys([*frequent_routes, *tallies_by_route])
     ]
     objections = [recovery.objection for recovery in recoveries if recovery.objection]
@@ -443,7 +449,9 @@ def judge_recovery(seconds: Sequence[Second], baselines: Baselines, start_ms: in
     return Recovery(objection, max((recovery.well_since_ms for recovery in recoveries), default=0), damage)
 
 
-def _route_recovery(name: str, tallies: Sequence[_Tally], usual: RouteBaseline, since_ms: int, now_ms: int) -> Recovery:
+def _route_recovery(
+    name: str, tallies: Sequence[_Tally], usual: RouteBaseline, since_ms: int, now_ms: int, is_interim: bool
+) -> Recovery:
     was_hit = False
     bad_seconds_ms: list[int] = []
     streak = 0
@@ -464,6 +472,8 @@ def _route_recovery(name: str, tallies: Sequence[_Tally], usual: RouteBaseline, 
     if usual.is_frequent:
         unusual_relapses = 0 if usual.failed else relapses
         needed_streak = min(_RECOVERY_STREAK + _STREAK_PER_RELAPSE * unusual_relapses, _MAX_RECOVERY_STREAK)
+        if is_interim and not bad_seconds_ms:
+            needed_streak = 1
         is_well = streak >= needed_streak or (not was_hit and now_ms - since_ms > _ROUTE_WAIT_MS)
     else:
         is_well = streak > 0 or (len(bad_seconds_ms) <= 1 and now_ms - last_bad_ms > _ROUTE_WAIT_MS)

@@ -111,7 +111,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     """
     # The log learns of a fault's start with a delay, so the second before it may already show its effects. Until there
     # is a fault, the baseline is what it would be if one began now.
-    first_fault_ms = faults[0].start_ms if faults else max((second.end_ms for second in seconds[-1:]), default=0)
+    first_fault_ms = faults[0].onset_ms if faults else max((second.end_ms for second in seconds[-1:]), default=0)
     seconds_before = between(seconds, 0, first_fault_ms - SECOND_MS // 2)
     own_seconds_before = [second for second in seconds_before if not second.activity.is_from_earlier_task]
     if not own_seconds_before:
@@ -206,15 +206,20 @@ def _choose_baseline(
 def _differs_from_earlier_task(seconds: Sequence[Second], baseline: Baseline, expectations: Expectations) -> bool:
     """Return whether a baseline rests on an earlier task's records, and the service has not yet behaved as in those.
 
-    The pause between the two tasks is judged like a fault from which the service has to recover.
+    That task has judged the recovery from its own faults. So each route, kind of message and process only has to show
+    that it is still there.
     """
     if not baseline.seconds[0].activity.is_from_earlier_task:
         return False
     earlier_seconds = [second for second in seconds if second.activity.is_from_earlier_task]
     pause_ms = earlier_seconds[-1].end_ms
     earlier = learn_baseline(earlier_seconds, pause_ms, expectations)
-    recovery = _judge_recovery(seconds, earlier, FaultPeriod(None, pause_ms, pause_ms, PeriodKind.SWITCH), expectations)
-    return recovery.objection is not None or seconds[-1].activity.lasting_processes != earlier.processes.lasting
+    return (
+        seconds[-1].activity.lasting_processes != earlier.processes.lasting
+        or processes.judge_recovery(seconds, earlier.processes, pause_ms).objection is not None
+        or answers.judge_recovery(seconds, earlier.routes, pause_ms, pause_ms, is_interim=True).objection is not None
+        or not work.has_gone_on(seconds, earlier.work, pause_ms)
+    )
 
 
 # ---- The recovery
@@ -232,7 +237,7 @@ def _latest_fault(
     if latest.kind is PeriodKind.SWITCH and earlier:
         seconds_before = between(seconds, 0, latest.start_ms)
         if _judge_recovery(seconds_before, baseline, earlier[-1], expectations).damage:
-            return latest._replace(start_ms=earlier[-1].start_ms)
+            return latest._replace(start_ms=earlier[-1].onset_ms)
     return latest
 
 
@@ -249,16 +254,17 @@ def _judge_recovery(
     # A step with `until` may end at its limit, so its last record comes before that.
     deadline_ms = limit_ms - GRACE_MS if is_under_fault else limit_ms + GRACE_MS
     is_time_over = now_ms - since_ms >= deadline_ms - SECOND_MS
-    answers_part = answers.judge_recovery(seconds, baseline.routes, fault.start_ms, since_ms)
-    is_last = expectations.is_last_recovery and not is_under_fault and fault.kind is not PeriodKind.SWITCH
-    if is_last and not answers_part.damage:
+    is_after_step = not is_under_fault and fault.kind is not PeriodKind.SWITCH
+    is_interim = is_after_step and not expectations.is_last_recovery
+    answers_part = answers.judge_recovery(seconds, baseline.routes, fault.onset_ms, since_ms, is_interim=is_interim)
+    if is_after_step and expectations.is_last_recovery and not answers_part.damage:
         errors = answers.judge_remaining_errors(
-            seconds, baseline.routes, fault.start_ms, since_ms, is_time_over=is_time_over
+            seconds, baseline.routes, fault.onset_ms, since_ms, is_time_over=is_time_over
         )
         if errors.damage or (errors.objection and not answers_part.objection):
             answers_part = errors
     parts = [
-        processes.judge_recovery(seconds, baseline.processes, fault.start_ms - SECOND_MS),
+        processes.judge_recovery(seconds, baseline.processes, fault.onset_ms - SECOND_MS),
         answers_part,
         work.judge_recovery(
             seconds,
@@ -385,13 +391,13 @@ def _proof_at(
 
 def _exposed_seconds(seconds: Sequence[Second], faults: Sequence[FaultPeriod]) -> Sequence[Second]:
     """Return the records from the first step's start on, without those of a switch after the steps."""
-    start_ms = next((fault.start_ms for fault in faults if fault.kind is not PeriodKind.SWITCH), MAX_INT64)
+    start_ms = next((fault.onset_ms for fault in faults if fault.kind is not PeriodKind.SWITCH), MAX_INT64)
     ends_with_switch = faults[-1].kind is PeriodKind.SWITCH
     return between(seconds, start_ms - SECOND_MS // 2, faults[-1].start_ms if ends_with_switch else MAX_INT64)
 
 
 def _step_at(steps: Sequence[FaultPeriod], at_ms: int) -> str | None:
-    return next((fault.step for fault in reversed(steps) if fault.start_ms <= at_ms), steps[0].step)
+    return next((fault.step for fault in reversed(steps) if fault.onset_ms <= at_ms), steps[0].step)
 
 
 def _find_failure(
@@ -460,7 +466,7 @@ def _describe_exposure(
     if has_other_clients and expectations.has_checks_under_faults:
         must_keep_answering = False  # The other probes judge the answers that this one cannot read.
     has_worked = baseline.work.has_work and not set(baseline.work.faulted_kinds).isdisjoint(
-        work.running_kinds(seconds, baseline.work, steps[-1].start_ms)
+        work.running_kinds(seconds, baseline.work, steps[-1].onset_ms)
     )
     is_worker = has_worked and not baseline.calling_routes
     is_judged_by_answers = must_keep_answering and bool(requests or has_other_clients)

@@ -58,6 +58,13 @@ class FaultPeriod(NamedTuple):
     end_ms: int = MAX_INT64
     """`MAX_INT64` stands for a fault that is still active."""
     kind: PeriodKind = PeriodKind.TEMPORARY
+    lead_ms: int = 0
+    """For how long a slow activation may have acted before `start_ms`. That time is no baseline, and proves no pass."""
+
+    @property
+    def onset_ms(self) -> int:
+        """The time from which the fault may have done harm."""
+        return self.start_ms - self.lead_ms
 
     @property
     def is_until_recovered(self) -> bool:

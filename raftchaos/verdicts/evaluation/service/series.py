@@ -42,6 +42,8 @@ _SECONDS_PER_JUDGMENT: Final = 300
 """The work of a judgment grows with the records, so it waits for one more new record per this many old ones."""
 _REPORT_TIMEOUT_SECONDS: Final = limits.NODE_FAILURE_TIMEOUT + 15
 """How long a node may send nothing. Its observer has to start and to find the service."""
+_USUAL_ACTIVATION_MS: Final = 1000
+"""The time from the grant of a run to the log's record of its start, for which the judge's own margins allow."""
 _RESULTS_BY_SEVERITY: Final = (
     ServiceResult.SURVIVED,
     ServiceResult.RESUMED,
@@ -291,7 +293,8 @@ def _fault_periods(task: Task, all_runs: Sequence[Run]) -> list[FaultPeriod]:
             for run in step_runs
         )
         start_ms = min(run.active_ms for run in step_runs)
-        periods.append(FaultPeriod(step.name, start_ms, max(ends_ms), _period_kind(step)))
+        lead_ms = max(0, start_ms - min(run.granted_ms for run in step_runs) - _USUAL_ACTIVATION_MS)
+        periods.append(FaultPeriod(step.name, start_ms, max(ends_ms), _period_kind(step), lead_ms))
     periods.sort(key=lambda period: period.start_ms)
 
     redirects = [run for run in runs if run.id.is_redirect]

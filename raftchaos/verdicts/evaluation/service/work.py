@@ -306,7 +306,7 @@ def judge_recovery(
 
     # The first second may still hold what was under way when the fault ended.
     traffic = _traffic(between(seconds, since_ms + SECOND_MS))
-    kinds = running_kinds(seconds, usual, fault.start_ms)
+    kinds = running_kinds(seconds, usual, fault.onset_ms)
     slots = {kind: kind.busy_slots(traffic) for kind in kinds}
     missing = [kind for kind in kinds if len(slots[kind]) < (_RESUMED_SLOTS if kind.is_steady else 1)]
     if not missing:
@@ -329,6 +329,16 @@ def judge_recovery(
     evidence = Evidence(cause, _label(main_kind.stream, main_kind.typical_class), duration_ms=now_ms - since_ms)
     damage = () if cause is ServiceCause.NOT_OBSERVED else tuple(map(_as_defect, state.stopped))
     return Recovery(evidence, damage=damage)
+
+
+def has_gone_on(seconds: Sequence[Second], usual: WorkBaseline, since_ms: int) -> bool:
+    """Return whether each kind that ran before a pause of the observation has occurred since, and is expected again.
+
+    Without a fault, there is no reconnection whose messages could be taken for work, so one busy slot is enough.
+    """
+    traffic = _traffic(between(seconds, since_ms))
+    still_running = running_kinds(seconds, usual, seconds[-1].end_ms)
+    return all(kind in still_running and kind.busy_slots(traffic) for kind in running_kinds(seconds, usual, since_ms))
 
 
 def _find_refused_writes(seconds: Sequence[Second], fault: FaultPeriod) -> Evidence | None:

@@ -631,9 +631,10 @@ def from_earlier_task(record: ServiceActivity) -> ServiceActivity:
 @pytest.mark.parametrize(
     ("earlier", "now", "needed_seconds"),
     [
-        (SHOP, SHOP, 3),
-        (WORKER, WORKER, 3),
-        (SUBSCRIBER, SUBSCRIBER, 3),
+        (SHOP, SHOP, 1),
+        (WORKER, WORKER, 1),
+        (SUBSCRIBER, SUBSCRIBER, 1),
+        (RARE_SUCCESS, SHOP, 15),
         (TWO_THREADS, HEARTBEATS, 50),
         (SHOP, CACHED, 50),
         (POOL, SMALLER_POOL, 25),
@@ -647,6 +648,48 @@ def test_the_baseline_of_the_preceding_task_saves_time_only_if_the_service_is_un
         return judge_service(seconds, [], Expectations("shop", "redis")).objection is None
 
     assert next(own_seconds for own_seconds in range(100) if is_complete(own_seconds + 1)) == needed_seconds
+
+
+SPARSE_ORDERS = every(5, RARE_SUCCESS, SHOP)
+SPARSE_JOBS = every(5, activity(link((6, 300), (7, 900))), HEARTBEATS)
+
+
+@pytest.mark.parametrize("service", [SPARSE_ORDERS, SPARSE_JOBS])
+def test_the_baseline_of_the_preceding_task_needs_one_sign_of_each_route_and_kind(service: Any) -> None:
+    def is_complete(own_seconds: int) -> bool:
+        seconds = records((lambda age: from_earlier_task(service(age)), 50), (service, own_seconds))
+        return judge_service(seconds, [], Expectations("shop", "redis")).objection is None
+
+    assert (is_complete(4), is_complete(5)) == (False, True)
+
+
+@pytest.mark.parametrize(
+    ("after", "expectations", "needed_seconds"),
+    [(SPARSE_ORDERS, {}, 5), (SPARSE_ORDERS, LAST, 15), (switch(RARE_ERROR, 1, RARE_SUCCESS), {}, 4)],
+)
+def test_a_streak_of_good_answers_is_needed_after_an_error_and_after_the_last_fault(
+    after: Phase, expectations: dict[str, Any], needed_seconds: int
+) -> None:
+    def has_recovered(seconds: int) -> bool:
+        sample = Sample(SPARSE_ORDERS, SHOP, after, expectations=expectations, after_seconds=seconds)
+        return judge(sample).objection is None
+
+    assert next(filter(has_recovered, range(1, 30))) == needed_seconds
+
+
+@pytest.mark.parametrize(
+    ("before", "harm", "after", "cause"),
+    [
+        (TWO_THREADS, HEARTBEATS, HEARTBEATS, Cause.WORK_STOPPED),
+        (SHOP, restart(page(good=0, cut_off=1)), SHOP, Cause.CRASHED),
+    ],
+)
+def test_the_harm_during_a_slow_activation_is_no_part_of_the_baseline(
+    before: Phase, harm: Phase, after: Phase, cause: Cause
+) -> None:
+    seconds = records((before, 50), (harm, 9), (after, 103))
+    fault = FaultPeriod("down", 59_000, 62_000, lead_ms=9000)
+    assert judge_service(seconds, [fault], Expectations("shop", "redis")).finding.cause is cause
 
 
 def test_the_baseline_of_the_preceding_task_hides_no_broken_service() -> None:
