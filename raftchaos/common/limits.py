@@ -308,7 +308,7 @@ MAX_TASK_ID_LENGTH: Final = 80
 # ---- runs on a node
 
 INJECT_TIMEOUT: Final = 2.0
-"""The time to inject all faults of a run. Less time is available if the node's lease expires sooner."""
+"""The time to inject all faults of a run. An overloaded host gets more, but none beyond the end of its lease."""
 OBSERVE_TIMEOUT: Final = 2.0
 """The time to read back which faults of one type are active."""
 FAULT_MONITOR_INTERVAL: Final = 0.5

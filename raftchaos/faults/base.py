@@ -101,6 +101,8 @@ class Host:
     services: ServiceResolver = field(default_factory=lambda: ServiceResolver(read_inventory))
     """Resolves the parameters `service`, `dependency` and `externalHost`. By default, it knows only this node."""
     meter: Meter = field(default_factory=Meter)
+    slowdown: Callable[[], float] = field(default=lambda: 1.0, kw_only=True)
+    """Returns the factor by which a program has lately taken longer than on an idle machine."""
     kubernetes_node: str = ""
     """The name of the Kubernetes node on which this peer runs, or "" outside of Kubernetes."""
     pod_ports: dict[str, PodPort] = field(default_factory=dict)

@@ -47,6 +47,7 @@ class DataPlane:
         own_pids: Callable[[], frozenset[int]],
         cluster_addresses: Callable[[], tuple[str, ...]],
         services: ServiceResolver,
+        slowdown: Callable[[], float],
         raise_if_faults_forbidden: Callable[[], None],
         proxies_changed: Callable[[], None],
     ) -> None:
@@ -86,11 +87,13 @@ class DataPlane:
             allows_link_local=settings.probe_link_local,
             services=services,
             meter=meter,
+            slowdown=slowdown,
             kubernetes_node=settings.label.get(NODE_LABEL, ""),
         )
         self.executor = FaultExecutor(
             host, node=settings.name, clock=clock, reaper=self.reaper, proxies=lambda: self.proxies.names()
         )
+        self.reaper.on_lease_confirmed = self.executor.on_lease_confirmed
         self.toxics = UnmanagedFaults(
             self.executor, self.proxy, clock, incarnation=identity.incarnation, check=raise_if_faults_forbidden
         )

@@ -141,6 +141,7 @@ class Peer:
             own_pids=lambda: self.processes.pids(),
             cluster_addresses=self._cluster_addresses,
             services=services,
+            slowdown=lambda: self.monitoring.host_load.recent_slowdown,
             raise_if_faults_forbidden=self._raise_if_faults_forbidden,
             proxies_changed=lambda: self.registration.proxies_changed(),
         )
@@ -321,7 +322,6 @@ class Peer:
             ProxyLeaseListener(data_plane.proxy),
             load,
             data_plane.reaper,
-            self.executor,
             self.agent,
             data_plane.toxics,
         ):

@@ -260,7 +260,8 @@ class PeerProcess:
             latest_analysis=AnalystReport,
         )
         self.services = self._services(peer)
-        for listener in (self.proxy, self.reaper, self.executor, self.agent, self):
+        self.reaper.on_lease_confirmed = self.executor.on_lease_confirmed
+        for listener in (self.proxy, self.reaper, self.agent, self):
             self.lease_renewer.add_listener(listener)
 
     def _services(self, peer: PeerContext) -> PeerBackend:

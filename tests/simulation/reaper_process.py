@@ -176,6 +176,7 @@ class ReaperLink:
         self._wanted_end = 0.0
         self._known_end = 0.0
         self._renewed = asyncio.Event()
+        self.on_lease_confirmed: Callable[[], None] = lambda: None
 
     @property
     def running(self) -> bool:
@@ -236,6 +237,7 @@ class ReaperLink:
         if reaper.extend_lease(end):
             renewed = self._known_end <= self._machine.boot()
             self._known_end = reaper.lease_end
+            self.on_lease_confirmed()
             if renewed:
                 on_change()
         else:

@@ -24,7 +24,8 @@ import site
 import stat
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -277,24 +278,42 @@ def reset_inherited_state() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
+_CANCEL_POLL_SECONDS: Final = 0.1
+
+
 def run(
-    command: Sequence[str], *, timeout: float, text: str = "", fds: Sequence[int] = ()
+    command: Sequence[str],
+    *,
+    timeout: float,
+    text: str = "",
+    fds: Sequence[int] = (),
+    is_cancelled: Callable[[], bool] = lambda: False,
 ) -> subprocess.CompletedProcess[str]:
     """Run a system program to completion, with `text` as its input and `fds` as inherited descriptors.
 
-    Raises OSError or `subprocess.TimeoutExpired`.
+    Raises OSError or `subprocess.TimeoutExpired`. The timeout also expires as soon as `is_cancelled` returns True.
     """
-    return subprocess.run(
+    deadline = time.monotonic() + timeout
+    with subprocess.Popen(
         _resolve_command(command),
         cwd="/",
         env=minimal_environment({"LC_ALL": "C"}),
-        input=text,
-        capture_output=True,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
         text=True,
-        timeout=timeout,
-        check=False,
         pass_fds=fds,
-    )
+    ) as process:
+        unsent_text: str | None = text
+        try:
+            while not is_cancelled() and (remaining_seconds := deadline - time.monotonic()) > 0:
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    output = process.communicate(unsent_text, min(remaining_seconds, _CANCEL_POLL_SECONDS))
+                    return subprocess.CompletedProcess(process.args, process.returncode, *output)
+                unsent_text = None  # `communicate` continues with the input of its first call.
+            raise subprocess.TimeoutExpired(process.args, timeout)
+        finally:
+            process.kill()
 
 
 def _with_safe_defaults(options: dict[str, Any]) -> dict[str, Any]:

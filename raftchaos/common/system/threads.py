@@ -15,6 +15,7 @@ import sys
 from _thread import start_new_thread
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from functools import partial
 from typing import Any, Final
 
@@ -126,9 +127,10 @@ async def run_blocking[T](function: Callable[..., T], *arguments: Any) -> T:
     """Run a function in the thread pool for injecting and reverting faults.
 
     If the caller is cancelled, `CancelledError` is raised only after the function has returned. The caller therefore
-    holds its locks for as long as the function runs, and the function is never left running in the background.
+    holds its locks for as long as the function runs, and the function is never left running in the background. The
+    function sees the caller's context variables.
     """
-    future = asyncio.get_running_loop().run_in_executor(_FAULT_THREAD_POOL, function, *arguments)
+    future = asyncio.get_running_loop().run_in_executor(_FAULT_THREAD_POOL, copy_context().run, function, *arguments)
     try:
         return await shielded(future)
     except asyncio.CancelledError:

@@ -57,11 +57,13 @@ class _RedirectRule:
 
     netns: NetNamespace
     undo_step: UndoStep
-    expires_at: float = 0.0
-    """The time at which the kernel will deactivate the rule.
+    renewed_until: float = 0.0
+    """The end of the lease for which the kernel has got the rule's deadline.
 
     This is 0 until the rule is installed, and is reset to 0 when its removal begins.
     """
+    lease_end: float = 0.0
+    """The end of the lease at its latest renewal, which may have come during a slow injection."""
     end_reason: str | TargetGone | None = None
     """The reason why the rule disappeared while its fault was active, or None if it did not."""
 
@@ -165,6 +167,7 @@ class PodRedirector:
         pod_port = self._host.pod_ports[target]
         rule = self._rules[key, target]
         assert pod_port.proxy_port is not None
+        lease_end = max(lease_end, rule.lease_end)
         script = render_inbound(
             self._table,
             str(rule.undo_step["name"]),
@@ -176,12 +179,12 @@ class PodRedirector:
         (problem,) = await run_blocking(install_rules, [(pod_port.netns, script)], self._host.inherited_fds)
         if problem is not None:
             raise InjectionFailed(f"the connections of {target} cannot be redirected to a proxy: {problem}")
-        rule.expires_at = lease_end
+        rule.renewed_until = lease_end
 
     async def stop_redirect(self, key: str, target: str) -> None:
         """Stop redirecting new connections. Raises `RevertFailed`."""
         rule = self._rules[key, target]
-        rule.expires_at = 0.0
+        rule.renewed_until = 0.0
         await run_blocking(undo.delete_injection, rule.undo_step)
 
     async def drain(self, key: str, target: str, fault_key: str) -> None:
@@ -210,20 +213,20 @@ class PodRedirector:
         """
         problem = None
         for rule in list(self._rules.values()):
-            remaining_seconds = lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
-            if rule.expires_at and remaining_seconds > 0 and ruleset.needs_renewal(rule.expires_at, lease_end):
-                renewal = partial(nftables.renew, self._table, [str(rule.undo_step["name"])], remaining_seconds)
+            rule.lease_end = lease_end
+            if rule.renewed_until and ruleset.needs_renewal(rule.renewed_until, lease_end):
+                renewal = partial(nftables.renew_for_lease, self._table, [str(rule.undo_step["name"])], lease_end)
                 try:
                     expired_rules = await run_blocking(network_netns.call_in, rule.netns, renewal)
-                    if expired_rules and rule.expires_at:
+                    if expired_rules and rule.renewed_until:
                         rule.end_reason = _RULES_LOST_REASON
                 except NamespaceGoneError as error:
                     rule.end_reason = TargetGone(str(error))
                 except CommandError as error:
                     problem = str(error)
                     continue
-                if rule.expires_at:
-                    rule.expires_at = lease_end
+                if rule.renewed_until:
+                    rule.renewed_until = lease_end
         if problem is not None:
             raise InjectionFailed(f"cannot extend the lease of the nftables rules: {problem}")
 

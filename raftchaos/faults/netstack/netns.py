@@ -18,6 +18,7 @@ import subprocess
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
+from contextvars import ContextVar, copy_context
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -40,6 +41,21 @@ _CIRCUMSTANTIAL_ERRORS: Final = (
     *(errno.EAGAIN, errno.EINTR, errno.ETIMEDOUT),
 )
 """The errors that are due to a lack of permissions, resources or time, and not to the request."""
+
+
+@dataclass(frozen=True, slots=True)
+class CommandLimit:
+    """For how long a network tool may run."""
+
+    time_factor: float = 1.0
+    """The multiple of `COMMAND_TIMEOUT_SECONDS` that the tool gets."""
+    is_cancelled: Callable[[], bool] = lambda: False
+    """Whether the tool must end at once. Any thread may call this."""
+
+
+COMMAND_LIMIT: Final = ContextVar("COMMAND_LIMIT", default=CommandLimit())  # noqa: B039 - the default is immutable
+"""The limit of the injection in progress. The main process holds the undo journal's lock while such a tool runs, so a
+tool that gets more time must end with its injection."""
 
 
 class CommandError(Exception):
@@ -165,7 +181,7 @@ def _call_in_new_thread[T](switch_namespace: Callable[[], None], function: Calla
         except BaseException as error:  # noqa: BLE001 - raised again in the calling thread
             future.set_exception(error)
 
-    thread = threading.Thread(target=work)
+    thread = threading.Thread(target=work, context=copy_context())
     thread.start()
     thread.join()
     return future.result()
@@ -197,8 +213,10 @@ def find_tool(name: str) -> str:
 
 
 def _run_command(argv: list[str], text: str, fds: Sequence[int]) -> str:
+    limit = COMMAND_LIMIT.get()
+    timeout = limit.time_factor * COMMAND_TIMEOUT_SECONDS
     try:
-        completed = spawn.run(argv, timeout=COMMAND_TIMEOUT_SECONDS, text=text, fds=fds)
+        completed = spawn.run(argv, timeout=timeout, text=text, fds=fds, is_cancelled=limit.is_cancelled)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CommandError(f"{Path(argv[0]).name} failed to run: {error}") from None
     if completed.returncode < 0:

@@ -23,6 +23,7 @@ import errno
 import os
 import socket
 import struct
+import time
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Final
@@ -140,6 +141,13 @@ that contains an object's name.
 """
 _NAME_ATTRIBUTE_BY_DELETE_TYPE: Final = {kind: attribute for kind, _, attribute in _INJECTION_OBJECT_TYPES}
 _MAX_DELETE_ATTEMPTS: Final = 20
+
+LEASE_GRACE_SECONDS: Final = 1.5
+"""For how long rules outlast the lease for which they were renewed, unless they are reverted.
+
+Renewals are a second apart, and one that a busy host begins just before the end of the lease needs time to reach the
+kernel. The grace is shorter than `limits.REVERT_BUDGET`, within which every fault has to end.
+"""
 
 NamespacedScript = tuple[NetNamespace, str]
 """A namespace and the `nft -f` script that creates rules in it."""
@@ -267,6 +275,14 @@ def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
             failures |= errors
             batch = {name: live_set for name, live_set in batch.items() if name not in failures}
     return failures
+
+
+def renew_for_lease(table: str, names: Sequence[str], lease_end: float) -> dict[str, str]:
+    """Make the named injections expire `LEASE_GRACE_SECONDS` after a time of CLOCK_BOOTTIME. See `renew`.
+
+    The clock is read only here, because the calling thread may have waited long for its turn.
+    """
+    return renew(table, names, lease_end + LEASE_GRACE_SECONDS - time.clock_gettime(time.CLOCK_BOOTTIME))
 
 
 def encode_renewal(table: str, name: str, timeout: float) -> bytes:

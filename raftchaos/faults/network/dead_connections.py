@@ -36,13 +36,13 @@ class DeadConnectionsFault(NftFault[DeadConnectionsParameters]):
         return [{**step, "closes_connections": True} for step in super().build_undo_steps(injection)]
 
     async def install(
-        self, injection: NetworkInjection, parameters: DeadConnectionsParameters, rule_spec: RuleSpec, lease_end: float
+        self, injection: NetworkInjection, parameters: DeadConnectionsParameters, rule_spec: RuleSpec
     ) -> None:
         """Install rules for the connections that are open now, and reset them at their servers."""
         find_selected = partial(open_connections.find_selected, rule_spec.packet_match)
         connections = tuple(connection.ends for connection in await self.call_in_namespace(injection, find_selected))
         rule_spec = replace(rule_spec, packet_match=PacketMatch(connections=connections))
-        await super().install(injection, parameters, rule_spec, lease_end)
+        await super().install(injection, parameters, rule_spec)
         if connections:
             counters.add(injection.effect, {"affected": len(connections), "connections": len(connections)})
             await self.call_in_namespace(injection, partial(stray_syn.send_to_remote_ends, connections))

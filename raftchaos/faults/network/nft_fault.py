@@ -1,6 +1,6 @@
 """The base classes of the faults that consist of nftables rules.
 
-The rules match packets by host, port and interface, and count the matches. They expire at the end of the lease.
+The rules match packets by host, port and interface, and count the matches. They expire with the lease.
 
 The counter `affected` is the number of affected packets.
 
@@ -11,6 +11,7 @@ packets.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import socket
 import time
@@ -18,6 +19,7 @@ from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import NamedTuple
 
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused, RevertFailed, TargetNoLongerExists
 from raftchaos.common.schema.fault_type import FaultType
@@ -25,8 +27,8 @@ from raftchaos.common.system.threads import Batcher, run_blocking
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone, check_discovered_target
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.netstack import netns, nftables
-from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError, NetNamespace
-from raftchaos.faults.netstack.nftables import NamespacedScript, install_rules, refill_sets
+from raftchaos.faults.netstack.netns import COMMAND_LIMIT, CommandError, CommandLimit, NamespaceGoneError, NetNamespace
+from raftchaos.faults.netstack.nftables import install_rules, refill_sets
 from raftchaos.faults.network import exemption_policy, live_rules, self_isolation_check, undo
 from raftchaos.faults.parameters.network_parameters import NamespaceParameters, NetworkParameters, port_range
 from raftchaos.faults.requirements import capabilities
@@ -69,8 +71,10 @@ class NetworkInjection:
     """Whether the rules may exist in the kernel."""
     is_installed: bool = False
     """Whether the rules are known to exist and their deletion has not begun."""
-    expires_at: float = 0.0
-    """The time at which the kernel will deactivate the rules, in seconds of CLOCK_BOOTTIME."""
+    lease_end: float = 0.0
+    """The latest known end of the lease, in seconds of CLOCK_BOOTTIME. It also moves during a slow injection."""
+    renewed_until: float = 0.0
+    """The end of the lease for which the kernel has got the rules' deadline."""
     lost_reason: str | None = None
     """The reason why the injection ended without being reverted, or None."""
     namespace_fd: int | None = None
@@ -90,6 +94,14 @@ class NetworkInjection:
     """Keeps the follower's changes from being lost while the rules are installed."""
 
 
+class _Installation(NamedTuple):
+    """The rules of one injection that wait to be installed."""
+
+    injection: NetworkInjection
+    script: str
+    limit: CommandLimit
+
+
 class NftFault[P: NamespaceParameters](CatalogFault[P]):
     """A fault made of nftables rules. Subclasses define which packets match and what happens to them."""
 
@@ -102,9 +114,7 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         super().__init__(catalog, parameters, host)
         self._owner = host.owner_id
         self._table = ruleset.table_name(host.owner_id)
-        self._install_batcher: Batcher[NamespacedScript, None] = Batcher(
-            lambda batch: install_rules(batch, host.inherited_fds)
-        )
+        self._install_batcher: Batcher[_Installation, None] = Batcher(self._install_batch)
         self._delete_batcher = Batcher(_delete_rules_batch)
         self._resolved: TargetCache[TargetLocation] = TargetCache()
         self._resolved_traffic: TargetCache[tuple[Selection, Traffic]] = TargetCache()
@@ -168,15 +178,46 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
     async def prepare(self, injection: NetworkInjection, parameters: P) -> None:
         """Set up anything that must exist before the rules are installed."""
 
-    async def install(
-        self, injection: NetworkInjection, parameters: P, rule_spec: ruleset.RuleSpec, lease_end: float
-    ) -> None:
-        """Install the rules, which expire at `lease_end`."""
-        rules_script = ruleset.render_rules(rule_spec, _remaining_lease_seconds(lease_end))
+    async def install(self, injection: NetworkInjection, parameters: P, rule_spec: ruleset.RuleSpec) -> None:
+        """Install the rules, which expire with the lease."""
+        rules_script = ruleset.render_rules(rule_spec, _remaining_lease_seconds(injection.lease_end))
         rules_script += self.extra_rules(rule_spec)
-        await self._translate_errors(self._install_batcher.submit((injection.location.namespace, rules_script)))
-        injection.expires_at = lease_end
+        installation = _Installation(injection, rules_script, COMMAND_LIMIT.get())
+        await self._translate_errors(self._install_batcher.submit(installation))
         injection.is_installed = True
+
+    def _install_batch(self, batch: Sequence[_Installation]) -> list[Exception | None]:
+        """Install rules, and return the error of each installation. This runs in a worker thread.
+
+        The timeouts in a script count from whenever `nft` gets to it, so a renewal follows at once.
+        """
+        limit = CommandLimit(
+            time_factor=max(each.limit.time_factor for each in batch),
+            is_cancelled=lambda: all(each.limit.is_cancelled() for each in batch),
+        )
+        with COMMAND_LIMIT.set(limit):
+            scripts = [(each.injection.location.namespace, each.script) for each in batch]
+            errors = install_rules(scripts, self._host.inherited_fds)
+        installed = [each.injection for each, error in zip(batch, errors, strict=True) if error is None]
+        for namespace, injections in _by_namespace(installed).items():
+            lease_end = min(injection.lease_end for injection in injections)
+            with contextlib.suppress(CommandError, NamespaceGoneError):  # `renew` tries again, and reports it.
+                self._renew_rules(namespace, injections, lease_end)
+        return errors
+
+    def _renew_rules(
+        self, namespace: NetNamespace, injections: Sequence[NetworkInjection], lease_end: float
+    ) -> list[NetworkInjection]:
+        """Renew rules, and return the injections whose rules have expired. The call blocks.
+
+        Raises `CommandError` or `NamespaceGoneError`.
+        """
+        names = [injection.name for injection in injections]
+        expired_names = netns.call_in(namespace, partial(nftables.renew_for_lease, self._table, names, lease_end))
+        for injection in injections:
+            if injection.name not in expired_names:
+                injection.renewed_until = lease_end
+        return [injection for injection in injections if injection.name in expired_names]
 
     @staticmethod
     async def call_in_namespace[T](injection: NetworkInjection, function: Callable[[], T]) -> T:
@@ -256,6 +297,8 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
     async def inject(self, key: str, target: str, parameters: P, seed: int, lease_end: float) -> None:
         """Resolve the host names, repeat the safety checks, and install rules that expire with the lease."""
         injection = self._injections[key, target]
+        injection.lease_end = lease_end
+        injection.renewed_until = 0.0
         await self._stop_host_watcher(injection)
         injection.effect = {"affected": 0}
         networks, host_names = host_resolver.split_hosts(parameters.remote_hosts or ())
@@ -303,7 +346,7 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
             rule_spec = ruleset.RuleSpec(
                 self._table, injection.name, comment, packet_match, self.packet_action(parameters)
             )
-            await self.install(injection, parameters, rule_spec, lease_end)
+            await self.install(injection, parameters, rule_spec)
         if host_names and self.follows_addresses:
 
             async def add_addresses(addresses: list[Network]) -> None:
@@ -396,22 +439,18 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
 
     async def renew(self, lease_end: float) -> None:
         """Extend the lease of the rules, in one batch per namespace. Expired rules are not revived."""
-        by_namespace: dict[NetNamespace, dict[str, NetworkInjection]] = {}
+        due = []
         for injection in self._injections.values():
-            if (
-                injection.is_installed
-                and not injection.lost_reason
-                and ruleset.needs_renewal(injection.expires_at, lease_end)
-            ):
-                by_namespace.setdefault(injection.location.namespace, {})[injection.name] = injection
+            injection.lease_end = lease_end
+            is_live = injection.is_installed and not injection.lost_reason
+            if is_live and ruleset.needs_renewal(injection.renewed_until, lease_end):
+                due.append(injection)
         error_message = None
-        for namespace, injections in by_namespace.items():
+        for namespace, injections in _by_namespace(due).items():
             try:
-                renewal = partial(nftables.renew, self._table, list(injections), _remaining_lease_seconds(lease_end))
-                expired_names = await run_blocking(netns.call_in, namespace, renewal)
-                for name, injection in injections.items():
-                    injection.expires_at = lease_end
-                    if name in expired_names and injection.is_installed:
+                expired = await run_blocking(self._renew_rules, namespace, injections, lease_end)
+                for injection in expired:
+                    if injection.is_installed:
                         injection.lost_reason = "its nftables rules have expired or were deleted"
             except NamespaceGoneError:
                 continue  # `ended_early` reports it.
@@ -487,6 +526,13 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         if injection.host_watcher is not None:
             await injection.host_watcher.stop()
             injection.host_watcher = None
+
+
+def _by_namespace(injections: Iterable[NetworkInjection]) -> dict[NetNamespace, list[NetworkInjection]]:
+    groups: dict[NetNamespace, list[NetworkInjection]] = {}
+    for injection in injections:
+        groups.setdefault(injection.location.namespace, []).append(injection)
+    return groups
 
 
 def _traffic_key(target: str, selection: Selection) -> str:

@@ -22,10 +22,10 @@ class PacketRejectFault(PacketFilterFault[PacketRejectParameters]):
     """Rejects packets, and resets the selected connections even if they send none."""
 
     async def install(
-        self, injection: NetworkInjection, parameters: PacketRejectParameters, rule_spec: RuleSpec, lease_end: float
+        self, injection: NetworkInjection, parameters: PacketRejectParameters, rule_spec: RuleSpec
     ) -> None:
         """Install the rules, and then reset the open connections, so that their successors are refused."""
-        await super().install(injection, parameters, rule_spec, lease_end)
+        await super().install(injection, parameters, rule_spec)
         if not parameters.resets_open_connections:
             return
         counts = await self.call_in_namespace(injection, partial(open_connections.reset, rule_spec))

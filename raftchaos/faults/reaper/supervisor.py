@@ -155,6 +155,8 @@ class ReaperSupervisor:
         self._problem = "the reaper has not started yet"
         self.restarts = 0
         """The number of times that a lost reaper was replaced."""
+        self.on_lease_confirmed: Callable[[], None] = lambda: None
+        """Called whenever the reaper has confirmed a later `lease_end`."""
 
     # ---- interface for the main process
 
@@ -259,6 +261,7 @@ class ReaperSupervisor:
             if response.get("ok"):
                 had_expired = self._confirmed_lease_end <= self._clock.boot()
                 self._confirmed_lease_end = float(response["lease_end"])
+                self.on_lease_confirmed()
                 if had_expired:
                     self._on_change()
             else:

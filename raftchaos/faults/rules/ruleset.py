@@ -2,7 +2,7 @@
 
 A peer has one table of the inet family per network namespace. Each injection has these objects in that table:
 
-- The set `live` holds the elements ipv4 and ipv6, which expire when the lease ends. A packet leaves a base chain
+- The set `live` holds the elements ipv4 and ipv6, which expire just after the lease. A packet leaves a base chain
   early unless its address family is in this set, so the kernel ends the fault by itself.
 - Base chains match outgoing packets in the output and forward hooks, and incoming packets in the input and forward
   hooks. A base chain applies the action directly, or passes the packet with `goto` to a chain that applies it. A `goto`
@@ -146,13 +146,13 @@ def injection_name(fault: str, key: str, target: str) -> str:
     return f"{fault}_{hashlib.sha256(f'{key} {target}'.encode()).hexdigest()[:16]}"
 
 
-def needs_renewal(expires_at: float, lease_end: float) -> bool:
-    """Return whether rules that expire at `expires_at` should now be extended to `lease_end`.
+def needs_renewal(renewed_until: float, lease_end: float) -> bool:
+    """Return whether rules that were renewed for a lease until `renewed_until` should be extended to `lease_end`.
 
     Only whole seconds are compared, so that all faults are renewed together, once per second. More frequent changes
     would slow down any running `nft` command, which starts over whenever the rules change while it reads them.
     """
-    return int(lease_end) > int(expires_at)
+    return int(lease_end) > int(renewed_until)
 
 
 def format_comment(key: str, fault: str) -> str:

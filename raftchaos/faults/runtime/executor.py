@@ -63,12 +63,17 @@ from raftchaos.faults.runtime.monitor import FaultMonitor, wait_for_recovery
 from raftchaos.faults.runtime.pod_watcher import PodWatcher
 from raftchaos.faults.runtime.pulse import beats
 from raftchaos.faults.runtime.targets import DecodedFault, TargetResolver
-from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.faults.spec.registry import FAULTS, traits_of
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.proxy.catalog import INTERNAL_FAULTS
+from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 
 _CLOCK_POLL_SECONDS: Final = 0.5
 """How often the clock is read while waiting for the next beat of a pulse."""
+_TOLERATED_SLOWDOWN: Final = 5.0
+"""The slowdown of a host that `INJECT_TIMEOUT` allows for. Beyond it, the limit grows in proportion."""
+_MAX_TIME_FACTOR: Final = 5.0
+"""The bound on that growth. Other injections wait meanwhile, and nobody knows when exactly the faults began."""
 
 log = logging.getLogger(__name__)
 
@@ -114,6 +119,7 @@ class FaultExecutor:
         self._reaper = reaper
         self._proxy = host.proxy
         self._meter = host.meter
+        self._slowdown = host.slowdown
         types = (*FAULTS, *INTERNAL_FAULTS)
         if faults is None:
             supported, unsupported = build_supported_faults(types, partial(build_fault, host))
@@ -247,12 +253,9 @@ class FaultExecutor:
                 self._lease_renewed.clear()
                 await self._renew()
 
-    def on_renewed(self, end: float, epoch: int) -> None:
-        """Pass a renewal of the lease on to the active faults."""
+    def on_lease_confirmed(self) -> None:
+        """Pass a renewal of the lease on to the active faults, now that the reaper has confirmed it."""
         self._lease_renewed.set()
-
-    def on_lapsed(self, epoch: int) -> None:
-        """Do nothing when the lease expires, because the agent then reverts all runs."""
 
     async def _renew(self) -> None:
         """Send the new end of the lease to the faults that the kernel or a child process ends when the lease expires.
@@ -405,8 +408,20 @@ class FaultExecutor:
     async def _inject(
         self, injections: Sequence[Injection], lease_end: float, permit: Callable[[], float]
     ) -> str | None:
-        timeout = min(limits.INJECT_TIMEOUT, max(lease_end - self._clock.boot(), 0.0))
-        return await inject_all(injections, lease_end, timeout, permit)
+        """Inject within a limit that follows the host's speed. Returns a description of the failure, or None."""
+        time_factor = min(max(1.0, self._slowdown() / _TOLERATED_SLOWDOWN), _MAX_TIME_FACTOR)
+        wait_for_limit = partial(self._sleep_within_lease, time_factor * limits.INJECT_TIMEOUT, lease_end)
+        return await inject_all(injections, lease_end, permit, wait_for_limit, time_factor)
+
+    async def _sleep_within_lease(self, seconds: float, lease_end: float) -> None:
+        """Sleep for this long, but only while enough of the lease remains for an injection to end before it does."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while True:
+                    await asyncio.sleep(lease_end - self._clock.boot() - limits.MIN_LEASE_TO_INJECT)
+                    if self._reaper.lease_end <= lease_end:
+                        return
+                    lease_end = self._reaper.lease_end
 
     # ---- pulses and one-shot faults
 
@@ -414,6 +429,8 @@ class FaultExecutor:
         coroutines = [self._pulse(run, injection, permit) for injection in injections if injection.beats is not None]
         if not coroutines and run_kind(injections) == "oneShot":
             coroutines = [self._wait_for_recovery(run, injections)]
+        elif not coroutines and all(traits_of(each.fault.type).counts_open_connections for each in injections):
+            coroutines = [self._end_without_connections(run, injections)]
         if coroutines:
             assert self._task_group is not None, "`run` must be running before a run is started"
             self._run_tasks[run] = [self._task_group.create_task(coroutine) for coroutine in coroutines]
@@ -422,6 +439,13 @@ class FaultExecutor:
         """End a one-shot run once the targets that it terminated are serving again."""
         await wait_for_recovery(injections, self._clock)
         self._report_early_end(run, early_end_reasons.TARGET_RECOVERED)
+
+    async def _end_without_connections(self, run: str, injections: Sequence[Injection]) -> None:
+        """End a run whose faults have found no open connection, since they affect no later one."""
+        with contextlib.suppress(RaftchaosError):  # Without its counters, the run lasts as planned.
+            effects = [await injection.current_effect() for injection in injections]
+            if not any(effect.get(AFFECTED_COUNTER) for effect in effects):
+                self._report_early_end(run, early_end_reasons.NO_OPEN_CONNECTION)
 
     async def _pulse(self, run: str, injection: Injection, permit: Callable[[], float]) -> None:
         """Inject and revert a fault according to its beats, until cancelled or until an injection or revert fails."""

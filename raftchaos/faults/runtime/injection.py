@@ -9,7 +9,8 @@ import asyncio
 import contextlib
 import hashlib
 import logging
-from collections.abc import Callable, Iterator, Sequence
+import threading
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from subprocess import TimeoutExpired
 from typing import Any, Final
@@ -20,6 +21,7 @@ from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.common.text import format_names, join_names
 from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Fault, PermissionCheck, undo_parameters
 from raftchaos.faults.journal.records import Effects, UndoStep
+from raftchaos.faults.netstack.netns import COMMAND_LIMIT, CommandLimit
 from raftchaos.faults.results import counters
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
@@ -198,19 +200,25 @@ def describe_missing_effect(injections: Sequence[Injection], step_effects: Effec
 
 
 async def inject_all(
-    injections: Sequence[Injection], lease_end: float, timeout: float, permit: Callable[[], float]
+    injections: Sequence[Injection],
+    lease_end: float,
+    permit: Callable[[], float],
+    wait_for_limit: Callable[[], Awaitable[None]],
+    time_factor: float,
 ) -> str | None:
     """Inject concurrently, and return a description of the failure, or None if all are active.
 
-    The injections are cancelled after `timeout` seconds or as soon as `permit` raises `Refused`, so an emergency stop
-    does not wait for a fault that hangs. The result is `NOT_ACTIVE_IN_TIME` after the timeout, and also if the only
-    problem is that a program, such as `nft`, has exceeded its own shorter one.
+    The injections are cancelled when `wait_for_limit` returns or as soon as `permit` raises `Refused`, so an emergency
+    stop does not wait for a fault that hangs. The result is `NOT_ACTIVE_IN_TIME` after the limit, and also if the only
+    problem is that a program, such as `nft`, has exceeded its own shorter one, which `time_factor` multiplies.
     """
-    all_injected = asyncio.gather(*(injection.inject(lease_end) for injection in injections), return_exceptions=True)
+    cancelling = threading.Event()
+    with COMMAND_LIMIT.set(CommandLimit(time_factor, cancelling.is_set)):
+        all_injected = asyncio.gather(*(each.inject(lease_end) for each in injections), return_exceptions=True)
     refusal_task = asyncio.ensure_future(_wait_until_forbidden(permit))
-    futures: list[asyncio.Future[Any]] = [all_injected, refusal_task]
+    futures: list[asyncio.Future[Any]] = [all_injected, refusal_task, asyncio.ensure_future(wait_for_limit())]
     try:
-        await asyncio.wait(futures, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
         if not all_injected.done():
             return refusal_task.result() if refusal_task.done() else NOT_ACTIVE_IN_TIME
         problem = describe_failures(injections, all_injected.result())
@@ -220,9 +228,12 @@ async def inject_all(
             return NOT_ACTIVE_IN_TIME
         return problem
     finally:
+        if not all_injected.done():
+            cancelling.set()
         for future in futures:
             future.cancel()
         await asyncio.gather(*futures, return_exceptions=True)
+        cancelling.clear()  # A background task that an injection has started keeps the limit.
 
 
 def _is_from_slow_program(error: BaseException) -> bool:

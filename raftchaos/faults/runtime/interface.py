@@ -118,9 +118,9 @@ class RunExecutor(Protocol):
     def early_end_reasons(self) -> Mapping[str, str]:
         """Return the active runs that have to end early, each with the reason.
 
-        Usually the run has failed, because a fault ended by itself or could not be switched on or off. Two reasons are
-        not failures. With `early_end_reasons.TARGET_REPLACED`, the run continues on a new target. With
-        `early_end_reasons.TARGET_RECOVERED`, the run is complete.
+        Usually the run has failed, because a fault ended by itself or could not be switched on or off. Three reasons
+        are not failures. With `early_end_reasons.TARGET_REPLACED`, the run continues on a new target. With
+        `early_end_reasons.TARGET_RECOVERED` or `early_end_reasons.NO_OPEN_CONNECTION`, the run is complete.
         """
         ...
 

@@ -45,7 +45,12 @@ from raftchaos.leader.planning.planning_round import PlanningRound
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.verdicts.evaluation import bisection
 from raftchaos.verdicts.evaluation.recovery import CONFIRMATION_SECONDS
-from raftchaos.verdicts.evaluation.verdict import first_failure, late_attempt_harm, step_failure
+from raftchaos.verdicts.evaluation.verdict import (
+    first_failure,
+    has_found_no_connection,
+    late_attempt_harm,
+    step_failure,
+)
 
 OFFER_TIMEOUT: Final = 8.0
 """The time for which the leader offers a planned run. The run is skipped if no node asks to start it by then."""
@@ -183,6 +188,8 @@ def _plan_steps(
             break
         if only_node and states.get(only_node) in (SlotState.LOST, SlotState.SKIPPED):
             break  # The node's remaining steps are left out as well.
+        if orchestration.cell is not None and has_found_no_connection(progress, index):
+            break  # The cell's event does not apply, and its later steps cannot change that.
     return commands if has_unsettled_steps else None
 
 

@@ -241,6 +241,9 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
     elif desired.status is RunStatus.REVERTING:
         reason = desired.reason or str(InterruptReason.CANCEL)
         yield _after_draining(view, Revert(local.id, RunStatus.INTERRUPTED, reason))
+    elif view.early_end_reasons.get(str(local.id)) == early_end_reasons.NO_OPEN_CONNECTION:
+        # The cluster has to learn first that the faults were active. Otherwise, the step would not have taken place.
+        yield ReportActive(local.id) if desired.status is RunStatus.GRANTED else Revert(local.id, RunStatus.SUCCEEDED)
     elif str(local.id) in view.early_end_reasons:
         cause = view.early_end_reasons[str(local.id)]
         yield Revert(

@@ -12,6 +12,7 @@ import asyncio
 import logging
 import os
 import re
+from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -22,6 +23,7 @@ from raftchaos.verdicts.evaluation.samples import HostLoad
 log = logging.getLogger(__name__)
 
 _INTERVAL_SECONDS: Final = 1.0
+_RECENT_READINGS: Final = 10
 _MICROSECONDS_PER_SECOND: Final = 1_000_000
 _MAX_MEMORY_STALL_SHARE: Final = 0.9
 """The limit on the share of the time that counts as lost to swapping. It keeps the slowdown finite."""
@@ -95,6 +97,12 @@ class HostLoadMonitor:
     def __init__(self, clock: Clock, on_reading: Callable[[HostLoad], None]) -> None:
         self._clock = clock
         self._on_reading = on_reading
+        self._slowdowns = deque([1.0], maxlen=_RECENT_READINGS)
+
+    @property
+    def recent_slowdown(self) -> float:
+        """The greatest slowdown of the latest readings. A single one may have fallen into a gap of the load."""
+        return max(self._slowdowns)
 
     async def run(self) -> None:
         """Take readings until cancelled."""
@@ -105,4 +113,6 @@ class HostLoadMonitor:
             await asyncio.sleep(_INTERVAL_SECONDS)
             elapsed_seconds = max(_INTERVAL_SECONDS, self._clock.boot() - started_at)
             loop_lag_ms = round(1000 * (elapsed_seconds - _INTERVAL_SECONDS))
-            self._on_reading(HostLoad(meter.read(elapsed_seconds), loop_lag_ms))
+            slowdown = meter.read(elapsed_seconds)
+            self._slowdowns.append(slowdown)
+            self._on_reading(HostLoad(slowdown, loop_lag_ms))

@@ -154,7 +154,7 @@ class Monitoring:
         )
         self.load.on_audit_report = self._sample_reporter.on_write_audit
         self.report_store = ReportStore(data_dir / "reports", peer, self._sample_reporter.samples, listen_addresses)
-        self._host_load_monitor = HostLoadMonitor(clock, self._sample_reporter.on_host_load)
+        self.host_load = HostLoadMonitor(clock, self._sample_reporter.on_host_load)
         self.analytics_feed.run_ended_at = self._run_ended_at
         self.analytics_feed.on_bucket = self._on_bucket
         peer.machine.events.subscribe(self._on_event)
@@ -165,7 +165,7 @@ class Monitoring:
             self.analyst,
             self.analytics_feed,
             self._sample_reporter,
-            self._host_load_monitor,
+            self.host_load,
             self._hooks,
             self.probes,
             self._observers,

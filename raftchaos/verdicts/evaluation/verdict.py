@@ -356,6 +356,17 @@ def effect_count(runs: list[Run], fault_index: int) -> int:
     return sum(run.effects[fault_index].get(AFFECTED_COUNTER, 0) for run in runs if fault_index < len(run.effects))
 
 
+def has_found_no_connection(progress: Progress, step_index: int) -> bool:
+    """Return whether a step acts only on open connections, and has ended on all of its nodes without finding one."""
+    faults = progress.task.orchestration.steps[step_index].faults
+    runs = [run for run in progress.counted_runs if run.id.step == step_index]
+    has_succeeded = all(state is SlotState.SUCCEEDED for state in progress.states(step_index).values())
+    return (bool(runs) and has_succeeded) and all(
+        traits_of(fault.type).counts_open_connections and not effect_count(runs, index)
+        for index, fault in enumerate(faults)
+    )
+
+
 def inapplicable_steps(progress: Progress, finding: ServiceFinding | None) -> dict[int, ErrorsDoNotApply]:
     """Return by index the steps whose errors cannot reach an observed service. A lack of traffic is no such case."""
     if finding is None:

@@ -68,6 +68,7 @@ class FailingDataPlane(FakeDataPlane):
         self.fails_to_inject: set[str] = set()
         self.fails_to_revert: set[str] = set()
         self.hangs = False
+        self.injection_seconds = 0.0
         self.seen_open: list[bool] = []
         self.seen_locked: list[bool] = []
 
@@ -77,6 +78,8 @@ class FailingDataPlane(FakeDataPlane):
         assert "proxy" not in fault.parameters
         if self.hangs:
             await asyncio.sleep(3600)
+        if self.injection_seconds:
+            await asyncio.sleep(self.injection_seconds)
         if fault.key in self.fails_to_inject:
             raise ProxyUnavailable("it is not there")
         await super().inject(fault)
@@ -96,7 +99,8 @@ class ExecutorDriver:
         self.journal = UndoJournal(data_dir)
         self.proxy = FailingDataPlane(self.clock, self.journal)
         self.names = ["web", "api"]
-        host = Host(proxy=self.proxy, data_dir=data_dir)
+        self.slowdown = 1.0
+        host = Host(proxy=self.proxy, data_dir=data_dir, slowdown=lambda: self.slowdown)
         self.faults = {name: build_fault(host, name) for name in ("http_error", "latency", "reset_peer")}
         self.executor = FaultExecutor(
             host,

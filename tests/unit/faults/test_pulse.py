@@ -273,7 +273,7 @@ async def test_a_dormant_pulse_is_not_reported_as_ended(bench: PulseDriver) -> N
 async def test_a_fault_that_holds_a_deadline_is_renewed_with_the_lease(bench: PulseDriver) -> None:
     fault = await bench.start("continuous")
     bench.reaper.lease_end = CLOCK.boot() + 50
-    bench.executor.on_renewed(bench.reaper.lease_end, 1)
+    bench.executor.on_lease_confirmed()
     async with asyncio.timeout(WAIT_SECONDS):
         while not fault.renewed:
             fault.changed.clear()
@@ -285,7 +285,7 @@ async def test_a_renewal_does_not_wait_for_the_lock_of_the_undo_journal(bench: P
     """Consecutive injections may hold the lock for longer than a lease lasts."""
     fault = await bench.start("continuous")
     with bench.journal.lock(WAIT_SECONDS):
-        bench.executor.on_renewed(bench.reaper.lease_end, 1)
+        bench.executor.on_lease_confirmed()
         async with asyncio.timeout(WAIT_SECONDS):
             while not fault.renewed:
                 fault.changed.clear()

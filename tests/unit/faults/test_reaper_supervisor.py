@@ -52,8 +52,11 @@ async def test_the_reaper_runs_and_confirms_the_lease(supervised: RunningSupervi
     assert supervised.reaper.running
     assert supervised.reaper.lease_end == 0.0
     end = CLOCK.boot() + 30
+    announced_ends: list[float] = []
+    supervised.reaper.on_lease_confirmed = lambda: announced_ends.append(supervised.reaper.lease_end)
     supervised.reaper.on_renewed(end, 1)
     await until(lambda: supervised.reaper.lease_end == end)
+    assert announced_ends == [end]
 
 
 async def test_a_killed_reaper_is_replaced_and_receives_the_lease(supervised: RunningSupervisor) -> None:

@@ -92,6 +92,16 @@ async def test_the_counts_of_a_cancelled_revert_are_kept(hosts: TwoHosts, make: 
     assert (await fault.revert())["affected"] >= 1
 
 
+async def test_a_renewal_that_reaches_the_kernel_late_keeps_the_fault(hosts: TwoHosts, make: FaultFactory) -> None:
+    fault = make("partition", hosts=SERVER_IPV4)
+    lease_end = boot_time() + 2.0
+    await fault.inject(lease=2.0)
+    await asyncio.sleep(lease_end + 0.3 - boot_time())
+    await fault.fault.renew(boot_time() + 30.0)
+    assert not await fault.fault.ended_early()
+    assert not await connects(hosts)
+
+
 async def test_the_kernel_ends_a_fault_when_its_lease_expires(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("partition", hosts=SERVER_IPV4)
     await fault.inject(lease=2.0)

@@ -20,7 +20,7 @@ from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.runs import REDIRECT_ITERATION, RunId, RunStatus
 from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.statuses import CoordinationMode, TaskStatus
-from raftchaos.faults.results.early_end_reasons import TARGET_RECOVERED, TARGET_REPLACED
+from raftchaos.faults.results.early_end_reasons import NO_OPEN_CONNECTION, TARGET_RECOVERED, TARGET_REPLACED
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.node.agent.reconcile import (
     MAX_OFFER_JITTER,
@@ -212,6 +212,16 @@ TABLE: list[tuple[str, View, list[object]]] = [
         "one that does not work is told",
         view(ACTIVE, local_run=local(LocalRunPhase.REVERTING, stuck=True, problem="no")),
         [ReportFinished(RUN, RunStatus.REVERT_FAILED, "no")],
+    ),
+    (
+        "a run that has found no connection is told to be active",
+        view(GRANTED, local_run=local(LocalRunPhase.ACTIVE), early_end_reasons={str(RUN): NO_OPEN_CONNECTION}),
+        [ReportActive(RUN)],
+    ),
+    (
+        "and has succeeded then",
+        view(ACTIVE, local_run=local(LocalRunPhase.ACTIVE), early_end_reasons={str(RUN): NO_OPEN_CONNECTION}),
+        [Revert(RUN, RunStatus.SUCCEEDED)],
     ),
     ("what is done once lasts until its targets are back", view(ACTIVE, local_run=LOCAL_ONE_SHOT), []),
     ("is told like others", view(GRANTED, local_run=LOCAL_ONE_SHOT), [ReportActive(RUN)]),

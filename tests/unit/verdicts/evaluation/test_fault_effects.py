@@ -8,12 +8,13 @@ from raftchaos.cluster.state.progress import Progress
 from raftchaos.cluster.state.runs import Run
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.common.runs import RunId, RunStatus
+from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.reasons.execution import FaultAffectedNothing, NoOpenConnection
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.verdicts.evaluation.verdict import inapplicable_steps, missing_evidence
-from tests.support.core.state_machine_driver import orchestration, step
+from tests.support.core.state_machine_driver import CAPABILITIES, StateMachineDriver, orchestration, probe, step
 
 RESET = ResolvedFault("reset_peer", {"proxy": ["web"]})
 REFUSAL = ResolvedFault("connection_refused", {"proxy": ["web"]})
@@ -60,6 +61,24 @@ def test_a_failover_without_an_open_connection_does_not_apply() -> None:
     failover = ResolvedFault("dead_connections", {"dependency": "db"})
     assert evidence_gap(failover, NO_TRAFFIC, ONE_CONNECTION) == NoOpenConnection("dead_connections", "gone")
     assert evidence_gap(failover, ONE_CONNECTION, ONE_CONNECTION) is None
+
+
+@pytest.mark.parametrize(
+    ("cell", "connections", "expected_steps"),
+    [(CellDefinition("shop", "db", "failover"), 0, 1), (CellDefinition("shop", "db", "failover"), 1, 2), (None, 0, 2)],
+)
+def test_a_cell_that_does_not_apply_runs_no_further_step(
+    cell: CellDefinition | None, connections: int, expected_steps: int
+) -> None:
+    driver = StateMachineDriver(nodes=1, check_all=False)
+    driver.nodes["n1"].incarnation += 1
+    driver.must(driver.registration("n1", capabilities=[*CAPABILITIES, "dead_connections"]))
+    driver.nodes["n1"].affected = connections
+    steps = (step("silent", 5, faults=(ResolvedFault("dead_connections", {"dependency": "db"}),)), step("next", 5))
+    driver.accept("t", orchestration("parallel", *steps, steady_state=(probe(),), cell=cell))
+    task = driver.finish("t")
+    assert (task.status, len(driver.activated_runs)) == ("completed", expected_steps)
+    assert (NoOpenConnection("dead_connections", "silent") in task.explanation.reasons) == (not connections)
 
 
 @pytest.mark.parametrize(

@@ -40,7 +40,7 @@ from tests.support.core.state_machine_driver import (
     probe,
     step,
 )
-from tests.support.reasons import about_seconds, assert_reason, codes, reasons_of_type, slowed
+from tests.support.reasons import assert_reason
 from tests.support.service_records import CALLS, FAILING_SHOP, RECONNECTING, SHOP, WORKER, activity, exited, link, page
 
 AROUND_FAULTS = (ProbePhase.BEFORE, ProbePhase.AFTER)
