@@ -48,7 +48,7 @@ _SERVICE_PARAMETERS: Final = (
     "consents",
     "restart_commands",
     "host_names",
-    "audit",
+    "audits",
     "seconds",
     "outage_seconds",
     "peers",
@@ -59,10 +59,7 @@ _ONE_SERVICE_PARAMETERS: Final = (
     "host_names",
     "service_name",
     "objectives",
-    "optional",
     "http",
-    "audit",
-    "urls",
     "headers",
     "login_url",
     "user",
@@ -190,7 +187,9 @@ class _CommandWithProgram(click.Command):
 )
 @click.option(
     "--audit",
-    nargs=2,
+    "audits",
+    type=(str, str),
+    multiple=True,
     metavar="'[METHOD ]URL[ BODY]' URL",
     help="With --service: look for lost jobs. The request queues a job named {record}, and the URL shows its result.",
 )
@@ -265,7 +264,7 @@ def command(
     consents: tuple[str, ...],
     restart_commands: tuple[tuple[str, str], ...],
     host_names: tuple[tuple[str, str], ...],
-    audit: tuple[str, str] | None,
+    audits: tuple[tuple[str, str], ...],
     seconds: int,
     outage_seconds: int | None,
     max_latency_ms: float | None,
@@ -289,7 +288,8 @@ def command(
     with errors, has outages and fails over, while raftchaos watches the service's answers, processes and work. Pages
     and objectives are optional. `init` itself then injects nothing.
 
-    With --all, it does so for every service. Then only those options apply that name no page or dependency.
+    With --all, it does so for every service and link that is new, and writes DIR/suite.yaml. The values of --url,
+    --optional and --audit then begin with SERVICE=, and are kept for later runs.
 
     With --compose, or the COMMAND that starts the service, `init` scans it, and saves one experiment per dependency.
     `raftchaos scan` then repeats the scan. In a terminal, `init` asks for what the options do not say.
@@ -303,6 +303,7 @@ def command(
       raftchaos init --service shop --url http://shop.example/cart --optional redis
       raftchaos init --service shop --steady-state shop-errors --allow closeDatabaseConnections
       raftchaos init --all --seconds 60
+      raftchaos init --all --url shop=http://shop.example/cart --optional shop=redis
       raftchaos init
       raftchaos init --url http://127.0.0.1:8080/cart --url /orders -- uvicorn shop:app --port 8080
       raftchaos init --openapi http://127.0.0.1:8000/openapi.json --user ann --allow-writes -- uvicorn shop:app
@@ -324,6 +325,7 @@ def command(
     if service_name is not None or all_services:
         from raftchaos.cli.init.all_services import init_all
         from raftchaos.cli.init.service import init_service
+        from raftchaos.cli.init.service_options import parse_service_options
         from raftchaos.onboarding.planning import ServiceOptions
 
         if program:
@@ -339,8 +341,13 @@ def command(
             host_names=host_names,
         )
         if all_services:
-            _reject_options(_ONE_SERVICE_PARAMETERS, "applies only to one service, not with --all")
-            init_all(folder, service_options, watch_seconds=seconds, peers=peers, output=output, force=force)
+            _reject_options(
+                _ONE_SERVICE_PARAMETERS, "applies only to one service, as in `init DIR/NAME --service NAME`"
+            )
+            by_service = parse_service_options(options.urls, optional, audits)
+            init_all(
+                folder, service_options, by_service, watch_seconds=seconds, peers=peers, output=output, force=force
+            )
         else:
             init_service(
                 folder,
@@ -348,7 +355,7 @@ def command(
                 service_options,
                 options,
                 criteria,
-                audit=audit,
+                audit=audits[-1] if audits else None,
                 watch_seconds=seconds,
                 peers=peers,
                 output=output,

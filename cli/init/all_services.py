@@ -2,88 +2,151 @@
 
 from __future__ import annotations
 
+import asyncio
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
+from raftchaos.cli.init.estimate import estimate_folder, estimate_lines
 from raftchaos.cli.init.files import has_terminal, print_notes, report_files
 from raftchaos.cli.init.service import (
     accepted_experiments,
     ask_for_consents,
+    audit_note,
     discover_services,
     discovery_notes,
     plan_notes,
     read_environments,
     restart_and_address_notes,
+    store_secrets,
 )
+from raftchaos.cli.init.service_options import GivenOptions, OptionsByService, apply_options, audit_example
 from raftchaos.cli.views.output import escape, show, table
 from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
-from raftchaos.onboarding.all_services import Omission, plan_all_services
+from raftchaos.common.system.files import read_text
+from raftchaos.faults.spec.traffic_access import Consent
+from raftchaos.onboarding.all_services import Omission, SystemPlan, plan_all_services
+from raftchaos.onboarding.application import ApplicationDraft, application_text
+from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
+from raftchaos.onboarding.instances import with_instance_parameters
+from raftchaos.onboarding.known_parts import KNOWN_SERVICES_FILE_NAME, Decision, describe_part, remember_parts
 from raftchaos.onboarding.planning import ServiceOptions
+from raftchaos.onboarding.project_files import add_experiments, check_application_owner, write_experiments
+from raftchaos.onboarding.saved_options import SavedOptions, save_options
 from raftchaos.onboarding.service_experiments import PlannedExperiment
-from raftchaos.onboarding.service_folders import (
-    KNOWN_SERVICES_FILE_NAME,
-    read_earlier_choices,
-    remember_earlier_services,
-    write_service_folder,
-)
+from raftchaos.onboarding.service_folders import project_folder, read_earlier_services, services_with_folders
 from raftchaos.onboarding.service_plan import ServicePlan
+from raftchaos.onboarding.suite_document import SUITE_FILE_NAME, write_suite_file
 
 _OMISSION_TEXTS: Final = {
     Omission.OWN: "Left out raftchaos itself",
     Omission.SYSTEM_PROGRAM: "Left out as system programs, which `init --service` accepts",
-    Omission.EXCLUDED: f"Left out, because they are in {KNOWN_SERVICES_FILE_NAME} and have no folder",
+    Omission.EXCLUDED: f"Left out, because they are in {KNOWN_SERVICES_FILE_NAME} and have no files",
     Omission.MAYBE_EXCLUDED: (
-        f"Left out, because you may have deleted their folders; if not, remove them from {KNOWN_SERVICES_FILE_NAME}"
+        f"Left out, because you may have deleted their files; if not, remove them from {KNOWN_SERVICES_FILE_NAME}"
     ),
     Omission.NOTHING_TO_TEST: "Left out, because they were not seen to call another server",
     Omission.HAS_EXPERIMENTS: "Kept the experiments, which --force updates, of",
-    Omission.HAS_OWN_EXPERIMENTS: "Kept the experiments, which only `init --service` replaces, of",
+    Omission.HAS_OWN_EXPERIMENTS: "Kept the experiments, which --force updates only with options for the service, of",
     Omission.NAME_TAKEN: "Left out, because another service's folder or experiments have the same name",
     Omission.REFUSED: "Left out, because the cluster would refuse their experiments",
 }
 
 
 def init_all(
-    folder: Path, options: ServiceOptions, *, watch_seconds: int, peers: str, output: str, force: bool
+    folder: Path,
+    options: ServiceOptions,
+    by_service: OptionsByService,
+    *,
+    watch_seconds: int,
+    peers: str,
+    output: str,
+    force: bool,
 ) -> None:
-    """Discover all services, and write the experiments of each to a subfolder.
+    """Discover all services, and write the experiments of those services and links that are new.
 
     Raises:
-        NotFound: No service has anything to test.
+        NotFound: No service has anything to test, or an option names an unknown one.
         NodeTooSlow: A dry run had no result. Repeating the command keeps the services that were written until then.
-        Conflict: A file that `init` has not written for its service would be replaced without `force`.
+        Conflict: Files would be replaced without `force`.
     """
-    service_map = discover_services(peers, watch_seconds, None)
-    earlier_choices = read_earlier_choices(folder, [service.name for service in service_map.services], force=force)
-    system = plan_all_services(service_map, options, read_environments(peers), earlier_choices)
-    plans = system.plans
-    for plan in plans:
+    service_map = discover_services(peers, watch_seconds, by_service.try_pages())
+    given = by_service.by_full_name(service_map, folder)
+    earlier = read_earlier_services(folder, [service.name for service in service_map.services], force=force)
+    for service in service_map.services:
+        name = service.name
+        if name in given:
+            own_folder = project_folder(folder, name)
+            earlier[name] = apply_options(earlier[name], given[name], service_map, service, own_folder, force=force)
+    system = plan_all_services(service_map, options, read_environments(peers), earlier)
+    for plan in system.plans:
         print_notes(discovery_notes(service_map, plan.service))
-    remember_earlier_services(folder, system.omitted.get(Omission.MAYBE_EXCLUDED, ()))
-    if has_terminal() and not options.consents:
-        consents = ask_for_consents(plans)
-        plans = [plan._replace(consents=consents) for plan in plans]
+    remember_parts(folder, dict.fromkeys(services_with_folders(folder), Decision.SETTLED) | system.decisions)
+    consents = ask_for_consents(system.plans) if has_terminal() and not options.consents else options.consents
     files: list[Path] = []
-    for plan in plans:
+    for plan in system.plans:
         name = plan.service.name
-        experiments = _try_experiments(plan, peers)
-        if system.add_experiments(name, experiments):
-            files += report_files(write_service_folder(folder, name, experiments, force=force))
-            print_notes(f"{name}: {note}" for note in (*plan_notes(plan), *restart_and_address_notes(plan)))
+        draft = given.get(name, GivenOptions()).draft
+        own_folder = project_folder(folder, name)
+        files += _write_service(
+            system, plan._replace(consents=consents), draft, earlier[name].options, own_folder, peers, force=force
+        )
+        remember_parts(folder, system.decisions)
+    unused = [name for name in given if not earlier[name].has_files and name not in system.experiments]
+    print_notes(f"the options for {name} have no effect, because it is left out" for name in unused)
     if not system.has_anything_to_test:
-        print_notes(_omission_lines(system.omitted))
+        print_notes(_omission_lines(system))
         raise NotFound(
             "found no service to test", hint="send your system some requests meanwhile, or watch longer with --seconds"
         )
-    _show_result(folder, system.experiments, files, system.omitted, output)
+    suite_file = write_suite_file(folder, consents)
+    if suite_file is None and Consent.RESTART_SERVICE in consents:
+        allow = f"allow: [{Consent.RESTART_SERVICE}]"
+        print_notes([f"a run restarts a broken service only if {folder / SUITE_FILE_NAME} has `{allow}`"])
+    _show_result(folder, system, files, suite_file, output)
 
 
-def _try_experiments(plan: ServicePlan, peers: str) -> list[PlannedExperiment]:
+def _write_service(
+    system: SystemPlan,
+    plan: ServicePlan,
+    draft: ApplicationDraft | None,
+    options: SavedOptions,
+    folder: Path,
+    peers: str,
+    *,
+    force: bool,
+) -> list[Path]:
+    """Write a plan's accepted experiments to the service's own folder, and return their files."""
+    name = plan.service.name
+    application_file = folder / APPLICATION_FILE_NAME
+    texts = {}
+    if draft is not None:
+        check_application_owner(application_file, name)
+        plan = asyncio.run(with_instance_parameters(plan._replace(instance_parameters=None), draft))
+        texts[application_file] = application_text(draft)
+    application = (texts.get(application_file) or read_text(application_file)) if plan.has_application else None
+    experiments = _try_experiments(plan, application, peers)
+    if not system.add_experiments(plan, experiments):
+        return []
+    if plan.is_addition:
+        files = report_files(add_experiments(folder, name, experiments))
+    else:
+        files = report_files(write_experiments(folder, name, experiments, texts, force=force))
+    save_options(folder, name, replace(options, instance=plan.instance_parameters, outage_seconds=plan.outage_seconds))
+    notes = [*plan_notes(plan), *restart_and_address_notes(plan), store_secrets(draft, folder)]
+    if not plan.is_addition:
+        notes.append(audit_note(plan, f"--audit {audit_example(name)}"))
+    print_notes(f"{name}: {note}" for note in notes if note)
+    return [file for file in files if file != application_file]
+
+
+def _try_experiments(plan: ServicePlan, application: str | None, peers: str) -> list[PlannedExperiment]:
     """Return the experiments that the cluster would accept. If there are none, say why."""
     try:
-        return accepted_experiments(plan, None, peers)
+        return accepted_experiments(plan, application, peers)
     except NodeTooSlow:
         raise
     except (Refused, NotFound) as error:
@@ -91,36 +154,40 @@ def _try_experiments(plan: ServicePlan, peers: str) -> list[PlannedExperiment]:
         return []
 
 
-def _omission_lines(omitted: Mapping[Omission, Sequence[str]]) -> list[str]:
-    return [f"{_OMISSION_TEXTS[reason]}: {', '.join(omitted[reason])}." for reason in Omission if reason in omitted]
+def _omission_lines(system: SystemPlan) -> list[str]:
+    names = {
+        reason: [*system.omitted.get(reason, ()), *map(describe_part, system.omitted_links.get(reason, ()))]
+        for reason in Omission
+    }
+    return [f"{_OMISSION_TEXTS[reason]}: {', '.join(names[reason])}." for reason in Omission if names[reason]]
 
 
-def _show_result(
-    folder: Path,
-    written: Mapping[str, Sequence[PlannedExperiment]],
-    files: Sequence[Path],
-    omitted: Mapping[Omission, Sequence[str]],
-    output: str,
-) -> None:
+def _show_result(folder: Path, system: SystemPlan, files: Sequence[Path], suite_file: Path | None, output: str) -> None:
     rows = table("service", "dependencies", "experiments", right=["experiments"])
     positions = []
-    for service, experiments in written.items():
+    for service, experiments in system.experiments.items():
         dependencies = {experiment.position.dependency for experiment in experiments}
         rows.add_row(escape(service), escape(", ".join(sorted(filter(None, dependencies)))), str(len(experiments)))
         positions += [experiment.position for experiment in experiments]
-    command = shlex.join(["raftchaos", "run", str(folder)])
+    run_command = shlex.join(["raftchaos", "run", str(folder)])
+    save_command = shlex.join(["raftchaos", "suite", "save", str(folder)])
+    seconds = estimate_folder(folder)
+    written = f"Wrote {len(files)} experiments below {folder}. Each affects one node." if files else "Added nothing."
     lines = [
-        *_omission_lines(omitted),
-        f"Wrote {len(files)} experiments below {folder}. Each affects one node. Nothing has been injected.",
-        "Delete the folder of any service that must not get faults. It will stay excluded.",
-        f"To give one service further options: `raftchaos init {shlex.quote(str(folder / 'NAME'))} --service NAME "
-        "--force ...`",
-        f"Next: `{command}`",
+        *_omission_lines(system),
+        f"{written} Nothing has been injected.",
+        "Delete the folder of a service, or the files of a link, that must not get faults. It will stay excluded.",
+        "To give a service options, add --force and --url SERVICE=URL or --optional SERVICE=DEPENDENCY.",
+        *([] if suite_file is None else [f"Wrote {suite_file}, in which you can set a schedule."]),
+        *estimate_lines(seconds),
+        f"Next: `{run_command}` runs the suite now, and `{save_command}` leaves it to the cluster.",
     ]
     data = {
         "files": list(map(str, files)),
         "experiments": positions,
-        "leftOut": {reason.value: names for reason, names in omitted.items()},
-        "commands": [command],
+        "leftOut": {reason.value: names for reason, names in system.omitted.items()},
+        "leftOutLinks": {reason.value: links for reason, links in system.omitted_links.items()},
+        "estimatedSeconds": seconds,
+        "commands": [run_command, save_command],
     }
-    show(output, data, *([rows] if written else []), *map(escape, lines))
+    show(output, data, *([rows] if system.experiments else []), *map(escape, lines))

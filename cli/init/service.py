@@ -15,6 +15,7 @@ from raftchaos.cli.init.application import (
     print_trials,
     read_application_input,
 )
+from raftchaos.cli.init.estimate import estimate_folder, estimate_lines
 from raftchaos.cli.init.files import has_terminal, print_notes, report_files
 from raftchaos.cli.init.prompts import prompt_consent
 from raftchaos.cli.peers.connection import call_peer
@@ -42,6 +43,7 @@ from raftchaos.onboarding.project_files import (
     signed_files,
     write_experiments,
 )
+from raftchaos.onboarding.saved_options import SavedOptions, save_options
 from raftchaos.onboarding.service_experiments import (
     PlannedExperiment,
 )
@@ -82,10 +84,10 @@ def init_service(
     draft = None
     if application.urls:
         check_overwrite([folder / APPLICATION_FILE_NAME], force)
-        draft = _draft_healthy_application(name, application, criteria)
+        draft = draft_healthy_application(name, application, criteria)
         texts[folder / APPLICATION_FILE_NAME] = application_text(draft)
-    load = None if audit is None else _audit_load(*audit, draft)
-    service_map = discover_services(peers, watch_seconds, draft)
+    load = None if audit is None else parse_audit(*audit, None if draft is None else draft.document["spec"])
+    service_map = discover_services(peers, watch_seconds, [] if draft is None else [draft])
     print_notes(discovery_notes(service_map, find_service(service_map, name)))
     plan = plan_service(service_map, name, options, read_environments(peers))
     plan = plan._replace(has_application=draft is not None, audit_load=load)
@@ -95,13 +97,15 @@ def init_service(
     check_overwrite(signed_files(folder, plan.service.name), force)
     if has_terminal() and not options.consents:
         plan = plan._replace(consents=ask_for_consents([plan]))
-    experiments = accepted_experiments(plan, draft, peers)
+    experiments = accepted_experiments(plan, texts.get(folder / APPLICATION_FILE_NAME), peers)
     files = report_files(write_experiments(folder, plan.service.name, experiments, texts, force=force))
-    print_notes([*plan_notes(plan), *restart_and_address_notes(plan), _audit_note(plan), _store_secrets(draft, folder)])
+    save_options(folder, plan.service.name, SavedOptions.of_plan(plan, options))
+    print_notes([*plan_notes(plan), *restart_and_address_notes(plan), audit_note(plan), store_secrets(draft, folder)])
     _show_result(plan, experiments, files, folder / "experiments", output)
 
 
-def _draft_healthy_application(name: str, options: ApplicationOptions, criteria: HealthCriteria) -> ApplicationDraft:
+def draft_healthy_application(name: str, options: ApplicationOptions, criteria: HealthCriteria) -> ApplicationDraft:
+    """Try the requests of an application, and print the results. Raises `Refused` if one gets an error."""
     given = read_application_input(options)
     draft = asyncio.run(draft_application(sanitize_name(name) or "application", given, criteria))
     print_trials(draft)
@@ -119,7 +123,8 @@ def _draft_healthy_application(name: str, options: ApplicationOptions, criteria:
     return draft
 
 
-def _audit_load(write_text: str, read_url: str, draft: ApplicationDraft | None) -> Json:
+def parse_audit(write_text: str, read_url: str, application_spec: Json | None) -> Json:
+    """Return the load for the two values of --audit. Raises `UsageError`."""
     try:
         (write,) = parse_requests([write_text])
     except UsageError:
@@ -127,13 +132,13 @@ def _audit_load(write_text: str, read_url: str, draft: ApplicationDraft | None) 
             "the first value of --audit is not of the form '[METHOD ]URL[ BODY]', or contains a user name",
             hint=f"for example: {AUDIT_EXAMPLE}",
         ) from None
-    return audit_load(write, read_url, None if draft is None else draft.document["spec"])
+    return audit_load(write, read_url, application_spec)
 
 
-def discover_services(peers: str, watch_seconds: int, draft: ApplicationDraft | None) -> ServiceMap:
+def discover_services(peers: str, watch_seconds: int, drafts: Sequence[ApplicationDraft]) -> ServiceMap:
     """Return the map of the running services, and tell the user how long that takes."""
     print_note(f"Watching the connections of all nodes for {watch_seconds} s.")
-    return call_peer(peers, lambda client: while_reading(draft, client.discover(seconds=watch_seconds)))
+    return call_peer(peers, lambda client: while_reading(drafts, client.discover(seconds=watch_seconds)))
 
 
 def read_environments(peers: str) -> dict[str, str]:
@@ -142,9 +147,17 @@ def read_environments(peers: str) -> dict[str, str]:
     return {node.name: node.environment for node in nodes if node.environment}
 
 
-def accepted_experiments(plan: ServicePlan, draft: ApplicationDraft | None, peers: str) -> list[PlannedExperiment]:
-    """Return the experiments that pass a dry run, and say why the others do not. Raises as `try_experiments` does."""
-    result = call_peer(peers, lambda client: try_experiments(plan, draft, client.preview, print_pause))
+def accepted_experiments(plan: ServicePlan, application: str | None, peers: str) -> list[PlannedExperiment]:
+    """Return the experiments that pass a dry run, and say why the others do not.
+
+    Raises:
+        NodeTooSlow: A dry run had no result.
+        Refused: No experiment passes.
+    """
+    result = call_peer(peers, lambda client: try_experiments(plan, application, client.preview, print_pause))
+    if not result.accepted:
+        refusal = result.refused[0].refusal
+        raise Refused(f"the cluster would refuse all experiments: {refusal.error}", hint=refusal.hint)
     print_notes(sorted(f"the objective {name}: {problem}" for name, problem in result.objective_problems))
     for name, refusal, is_reduced in result.refused:
         subject = f"a step of {name}" if is_reduced else name
@@ -199,6 +212,10 @@ def discovery_notes(service_map: ServiceMap, service: MappedService) -> list[str
 def plan_notes(plan: ServicePlan) -> list[str]:
     """Return what the experiments leave untested, and how to change that."""
     notes = []
+    if plan.has_application and plan.instance_parameters is None and len(plan.service.nodes) > 1:
+        notes.append(
+            "the pages are not requested from the affected instance itself, so a load balancer may hide its errors"
+        )
     for dependency in plan.dependencies:
         subject = f"{dependency.name} gets no errors"
         if dependency.has_lasting_connections and dependency.protocol in READ_ONLY_FAULTS:
@@ -234,7 +251,7 @@ def plan_notes(plan: ServicePlan) -> list[str]:
     return notes
 
 
-def _audit_note(plan: ServicePlan) -> str | None:
+def audit_note(plan: ServicePlan, example: str = AUDIT_EXAMPLE) -> str | None:
     """Return what the audit does or, for a worker that has none, how to get one."""
     if plan.audit_load is not None:
         return "every experiment queues a job each second for its audit, and nothing deletes their results"
@@ -243,7 +260,7 @@ def _audit_note(plan: ServicePlan) -> str | None:
     return (
         f"{plan.service.name} answers no requests. Its traffic shows whether its work resumes, but not whether it "
         "loses jobs. To check that, name a request that queues a job and a URL that shows the job's result, as in "
-        f"--force {AUDIT_EXAMPLE}"
+        f"--force {example}"
     )
 
 
@@ -276,7 +293,7 @@ def restart_and_address_notes(plan: ServicePlan) -> list[str]:
     return notes
 
 
-def _store_secrets(draft: ApplicationDraft | None, folder: Path) -> str | None:
+def store_secrets(draft: ApplicationDraft | None, folder: Path) -> str | None:
     """Store the application's credentials outside the project, and return a note on how the peers get them."""
     if draft is None or not draft.secrets:
         return None
@@ -305,6 +322,12 @@ def _show_result(
     ]
     if plan.service.listens and not plan.has_application:
         lines.append("The experiments judge the service by its own traffic. If it has little, add --force --url URL.")
-    lines.append(f"Next: `{command}`")
-    data = {"files": list(map(str, files)), "experiments": positions, "commands": [command]}
+    seconds = estimate_folder(folder)
+    lines += [*estimate_lines(seconds), f"Next: `{command}`"]
+    data = {
+        "files": list(map(str, files)),
+        "experiments": positions,
+        "estimatedSeconds": seconds,
+        "commands": [command],
+    }
     show(output, data, rows, *map(escape, lines))

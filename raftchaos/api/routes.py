@@ -31,6 +31,7 @@ from raftchaos.api.handlers import (
     reports,
     scenarios,
     schedules,
+    suite_proposal,
     suite_reports,
     suites,
     table,
@@ -46,6 +47,7 @@ from raftchaos.client.messages import suites as suite_types
 from raftchaos.client.messages.audit import AuditTrail
 from raftchaos.client.messages.autopilot import AutopilotBody, AutopilotView, RejoinBody, RejoinResponse
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
+from raftchaos.client.messages.suite_proposal import SuiteProposal, SuiteProposalBody
 from raftchaos.client.messages.table import Matrix
 from raftchaos.client.messages.temporary_proxies import OwnedProxies, TemporaryProxyBody, UpstreamBody
 from raftchaos.common import limits
@@ -270,6 +272,9 @@ ROUTES: Final[tuple[Route, ...]] = (
     # Discovery makes every node work, and shows programs that no experiment has named, so viewers may not start it.
     _api("GET", "/discovery", Role.OPERATOR, discovery.service_map, ServiceMap, query=_DISCOVERY_QUERY),
     _api("GET", "/discovery/node", Role.OPERATOR, discovery.node_inventory, NodeInventory, query=_DISCOVERY_QUERY),
+    _api(
+        "POST", "/discovery/suite", Role.OPERATOR, suite_proposal.propose_suite, SuiteProposal, body=SuiteProposalBody
+    ),
     _api("GET", "/matrix", Role.VIEWER, table.table, Matrix, query=_CONSISTENCY_QUERY),
     _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media_type="text/event-stream"),
     _api("GET", "/audit", Role.ADMIN, queries.audit, AuditTrail, query=_AUDIT_QUERY),

@@ -16,6 +16,8 @@ These check the documents, and store them:
 
 - `dry_runs` keeps the experiments that the cluster would accept.
 - `project_files` writes them without losing the user's edits, and `service_folders` gives each service a folder.
+- `known_parts` lists what `init --all` has decided on, and `saved_options` keeps the options of each service.
+- `suite_document` makes the ChaosSuite of a folder.
 
 These learn the application's requests:
 

@@ -18,8 +18,9 @@ from urllib.parse import urlsplit
 
 from raftchaos.common.errors import Refused, Unreachable, UsageError
 from raftchaos.common.schema.yaml_writer import as_yaml
+from raftchaos.common.system.files import read_text
 from raftchaos.experiments.spec.documents import API_VERSION, Application
-from raftchaos.experiments.validation.loader import load_documents
+from raftchaos.experiments.validation.loader import Document, load_documents
 from raftchaos.onboarding.browser import Browser, Visit
 from raftchaos.onboarding.correlation import CorrelatedRequest, correlate, describe_request
 from raftchaos.onboarding.credentials import Secrets, basic_authorization, move_credentials_to_headers
@@ -139,9 +140,20 @@ def application_text(draft: ApplicationDraft) -> str:
 
 def parse_application(file: Path, text: str) -> ApplicationSpec:
     """Return the spec of the Application in a file. Raises `InvalidDocument`, or `UsageError` if there is none."""
+    model = _find_application(file, text).model
+    assert isinstance(model, Application)
+    return model.spec
+
+
+def read_application_spec(file: Path) -> Json:
+    """Return the spec of the Application in a file as it is written. Raises as `parse_application` does."""
+    return dict(_find_application(file, read_text(file)).source_data["spec"])
+
+
+def _find_application(file: Path, text: str) -> Document:
     for document in load_documents(text, str(file)):
         if isinstance(document.model, Application):
-            return document.model.spec
+            return document
     raise UsageError(f"found no Application in {file}", hint="replace it with --url URL --force")
 
 
@@ -241,12 +253,13 @@ async def _try_request(
     return RequestAttempt(request, correlated.steps, visit, statistics.median(times), sent)
 
 
-async def while_reading[T](draft: ApplicationDraft | None, discovery: Awaitable[T]) -> T:
-    """Await a discovery, and send the application's reads meanwhile: an idle service may have no connection at all."""
+async def while_reading[T](drafts: Sequence[ApplicationDraft], discovery: Awaitable[T]) -> T:
+    """Await a discovery, and send the applications' reads meanwhile: an idle service may have no connection at all."""
     task = asyncio.ensure_future(discovery)
-    reads = [trial.sent for trial in draft.trials if trial.sent is not None] if draft else []
-    while reads and not task.done():
-        await _repeat_reads(reads)
+    reads_by_draft = [[trial.sent for trial in draft.trials if trial.sent is not None] for draft in drafts]
+    while any(reads_by_draft) and not task.done():
+        for reads in filter(None, reads_by_draft):
+            await _repeat_reads(reads)
         await asyncio.wait([task], timeout=1)
     return await task
 

@@ -1,6 +1,6 @@
 """Compares a suite with the running system. It does no I/O.
 
-What is untested is what `raftchaos init --all` would add now, so both decide with `find_omission` and `find_new_links`.
+What is untested is what `raftchaos init --all` would add now: both ask `find_omission` and `find_dependencies`.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.suites import SystemPart
 from raftchaos.experiments.table_cells import CellPosition
 from raftchaos.faults.parameters.common_parameters import is_address
-from raftchaos.faults.results.service_map import MappedService, ServiceMap
+from raftchaos.faults.results.service_map import ServiceMap
 from raftchaos.onboarding.all_services import find_omission
+from raftchaos.onboarding.known_parts import canonical
 from raftchaos.onboarding.service_experiments import find_dependencies
-from raftchaos.onboarding.service_folders import folder_name
 
 
 class SuiteComparison(NamedTuple):
@@ -37,13 +37,14 @@ def compare_suite(
     """
     tested = dict.fromkeys(SystemPart(cell.service, cell.dependency) for cell in cells)
     tested_services = {part.service for part in tested}
-    known_folders = {folder_name(part.service) for part in known or () if part.dependency is None}
+    decided = set(map(canonical, (*tested, *(known or ()))))
     untested = []
     for service in service_map.services:
         if service.name in tested_services:
-            untested += find_new_links(service_map, service, {*tested, *(known or ())})
+            links = (SystemPart(service.name, other.name) for other in find_dependencies(service_map, service))
+            untested += [link for link in links if canonical(link) not in decided]
             continue
-        is_new = known is not None and folder_name(service.name) not in known_folders
+        is_new = known is not None and canonical(SystemPart(service.name)) not in decided
         if is_new and find_omission(service, service_map, earlier_choice=None) is None:
             untested.append(SystemPart(service.name))
     gone = []
@@ -53,9 +54,3 @@ def compare_suite(
         elif part.dependency is not None and not is_address(part.dependency) and service_map.lacks(part.dependency):
             gone.append(part)
     return SuiteComparison(tuple(untested), tuple(dict.fromkeys(gone)))
-
-
-def find_new_links(service_map: ServiceMap, service: MappedService, known: Collection[SystemPart]) -> list[SystemPart]:
-    """Return the links of a service that can get experiments, and are not among the known ones."""
-    links = (SystemPart(service.name, dependency.name) for dependency in find_dependencies(service_map, service))
-    return [link for link in links if link not in known]

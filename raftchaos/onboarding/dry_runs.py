@@ -8,9 +8,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from raftchaos.client.slow_nodes import PauseListener, repeat_while_too_slow
-from raftchaos.common.errors import NodeTooSlow, Refused
+from raftchaos.common.errors import NodeTooSlow
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
-from raftchaos.onboarding.application import ApplicationDraft, application_text
 from raftchaos.onboarding.service_experiments import PlannedExperiment, plan_experiments
 from raftchaos.onboarding.service_plan import ServicePlan
 from raftchaos.verdicts.evaluation.metric_resolution import MAX_WINDOW_PER_FAULT
@@ -43,17 +42,19 @@ class DryRunResult(NamedTuple):
 
 
 async def try_experiments(
-    plan: ServicePlan, draft: ApplicationDraft | None, preview: Preview, on_pause: PauseListener
+    plan: ServicePlan, application: str | None, preview: Preview, on_pause: PauseListener
 ) -> DryRunResult:
     """Make a dry run of each experiment of a plan. Their faults last long enough to show in the objectives' metrics.
 
+    Args:
+        application: The text of the Application document, if the plan has one.
+
     Raises:
         NodeTooSlow: A dry run had no result. Without its experiment, the table would look complete, but not be.
-        Refused: No experiment passes.
     """
 
     async def dry_run(experiment: PlannedExperiment) -> PreviewResponse:
-        document = _validated_document(experiment, draft)
+        document = _validated_document(experiment, application)
         return await repeat_while_too_slow(lambda: _preview_in_time(preview, document), on_pause)
 
     if plan.objectives:
@@ -75,14 +76,11 @@ async def try_experiments(
         for probe in response.metric_probes:
             if problem := probe.failure or probe.too_coarse:
                 result.objective_problems.add((probe.name, problem))
-    if not result.accepted:
-        refusal = result.refused[0].refusal
-        raise Refused(f"the cluster would refuse all experiments: {refusal.error}", hint=refusal.hint)
     return result
 
 
-def _validated_document(experiment: PlannedExperiment, draft: ApplicationDraft | None) -> Mapping[str, Any]:
-    application_files = ApplicationFiles(lambda _: application_text(draft) if draft else "")
+def _validated_document(experiment: PlannedExperiment, application: str | None) -> Mapping[str, Any]:
+    application_files = ApplicationFiles(lambda _: application or "")
     documents = load_files(
         [(experiment.file_name, json.dumps(experiment.document))], application_files=application_files
     )

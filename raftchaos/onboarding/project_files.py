@@ -17,6 +17,7 @@ from raftchaos.common.schema.errors import Problems
 from raftchaos.common.schema.yaml_loader import read_yaml
 from raftchaos.common.schema.yaml_writer import as_yaml
 from raftchaos.common.system.generated_files import GeneratedFiles, KeptFile, backup_path
+from raftchaos.experiments.table_cells import DEPENDENCY_ANNOTATION, SERVICE_ANNOTATION
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.onboarding.service_experiments import PlannedExperiment
 
@@ -61,12 +62,8 @@ def write_experiments(
     earlier_files = signed_files(folder, service)
     texts = dict(other_texts)
     for experiment in experiments:
-        # The detour through JSON keeps YAML from writing anchors for shared values.
-        document = json.loads(json.dumps(experiment.document))
         file = folder / "experiments" / experiment.file_name
-        if file in earlier_files and (acceptance := read_acceptance(file)):
-            document["metadata"]["annotations"][ACCEPTED_ANNOTATION] = acceptance
-        texts[file] = signature(service, file) + _EXPERIMENT_COMMENT + as_yaml([document])
+        texts[file] = _experiment_text(service, experiment, read_acceptance(file) if file in earlier_files else None)
     check_overwrite(texts, force)
     files = write_files(folder, texts)
     backups = {}
@@ -75,6 +72,25 @@ def write_experiments(
         backups[file] = set_aside(file)
         project_files(folder).forget(file)
     return files._replace(backups=backups)
+
+
+def add_experiments(folder: Path, service: str, experiments: Sequence[PlannedExperiment]) -> WrittenFiles:
+    """Write further experiments of a service. No file that exists is changed, and none that was deleted comes back."""
+    generated = project_files(folder)
+    written = []
+    for experiment in experiments:
+        file = folder / "experiments" / experiment.file_name
+        if not file.exists() and generated.write(file, _experiment_text(service, experiment, None), may_restore=False):
+            written.append(file)
+    return WrittenFiles(written, generated.kept)
+
+
+def _experiment_text(service: str, experiment: PlannedExperiment, acceptance: str | None) -> str:
+    # The detour through JSON keeps YAML from writing anchors for shared values.
+    document = json.loads(json.dumps(experiment.document))
+    if acceptance:
+        document["metadata"]["annotations"][ACCEPTED_ANNOTATION] = acceptance
+    return signature(service, Path(experiment.file_name)) + _EXPERIMENT_COMMENT + as_yaml([document])
 
 
 def write_files(folder: Path, texts: Mapping[Path, str]) -> WrittenFiles:
@@ -119,12 +135,24 @@ def has_signed_files(folder: Path) -> bool:
 
 def read_acceptance(file: Path) -> str | None:
     """Return the reason for which an experiment's file accepts a failure, or None if it has none or is unreadable."""
+    return _read_annotations(file).get(ACCEPTED_ANNOTATION)
+
+
+def tested_dependencies(folder: Path, service: str) -> frozenset[str]:
+    """Return the dependencies of a service for which a project's folder has an experiment, whoever has written it."""
+    return frozenset(
+        annotations[DEPENDENCY_ANNOTATION]
+        for annotations in map(_read_annotations, _read_experiments(folder))
+        if annotations.get(SERVICE_ANNOTATION) == service and DEPENDENCY_ANNOTATION in annotations
+    )
+
+
+def _read_annotations(file: Path) -> dict[str, str]:
     documents = read_yaml(file.read_text(encoding="utf-8-sig", errors="replace"), str(file), Problems())
     match documents[0].as_typed(lambda _: True) if documents else None:
         case {"metadata": {"annotations": {**annotations}}}:
-            reason = annotations.get(ACCEPTED_ANNOTATION)
-            return reason if isinstance(reason, str) else None
-    return None
+            return {str(key): value for key, value in annotations.items() if isinstance(value, str)}
+    return {}
 
 
 def check_application_owner(application: Path, service: str | None) -> None:

@@ -57,10 +57,16 @@ class PlannedExperiment(NamedTuple):
     document: Json
 
     @property
+    def name(self) -> str:
+        """The name of the experiment."""
+        name: str = self.document["metadata"]["name"]
+        return name
+
+    @property
     def file_name(self) -> str:
         """The name of its file. A folder runs in alphabetical order, so the number puts the mildest faults first."""
         number = _INSTANCE_FILE_NUMBER if self.position.dependency is None else _FILE_NUMBERS[self.position.fault]
-        return f"{number}-{self.document['metadata']['name']}.yaml"
+        return f"{number}-{self.name}.yaml"
 
 
 def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[Dependency]:
@@ -104,7 +110,7 @@ def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
                 continue
             if event := build_event(plan, dependency):
                 yield _dependency_experiment(plan, dependency, fault, event)
-    if can_cut_off_instance(plan.service):
+    if can_cut_off_instance(plan.service) and not plan.is_addition:
         yield _instance_experiment(plan)
 
 
@@ -233,7 +239,8 @@ def _experiment_name(plan: ServicePlan, position: CellPosition) -> str:
     subject = f"{position.service} {position.dependency or 'instance'}"
     stem = sanitize_name(subject)
     suffix = "-cut-off" if position.dependency is None else f"-{position.fault}"
-    stems = [sanitize_name(f"{position.service} {dependency.name}") for dependency in plan.dependencies]
+    dependencies = {*plan.other_dependencies, *(dependency.name for dependency in plan.dependencies)}
+    stems = [sanitize_name(f"{position.service} {dependency}") for dependency in dependencies]
     if stems.count(stem) > 1 or len(stem + suffix) > limits.MAX_NAME_LENGTH:
         suffix = f"-{hashlib.sha256(subject.encode()).hexdigest()[:_DIGEST_LENGTH]}{suffix}"
     return sanitize_name(stem[: limits.MAX_NAME_LENGTH - len(suffix)] + suffix)

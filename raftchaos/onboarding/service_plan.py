@@ -99,6 +99,10 @@ class ServicePlan(NamedTuple):
     """The load that queues jobs and looks for lost ones, if the user has described one."""
     outage_seconds: int | None = None
     """The length of the long outage, if the user has chosen one."""
+    other_dependencies: frozenset[str] = frozenset()
+    """The service's further dependencies, which have experiments already or are excluded."""
+    is_addition: bool = False
+    """Whether the service keeps its earlier experiments, and gets only those of `dependencies`."""
     restart_command: tuple[str, ...] = ()
     """The command from the peer's plug-in folder that restarts the service, if the user has given one."""
 

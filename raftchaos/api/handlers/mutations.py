@@ -146,11 +146,12 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
     orchestration, _ = await resolve_submission(context, await parse_body(request, PreviewBody))
     concealer = concealer_of(orchestration, context.services.state.nodes)
     with _concealing_errors(concealer):
-        view = await _dry_run(context, orchestration)
+        view = await dry_run(context, orchestration)
     return json_response(replace(concealer.conceal(view), **context.envelope_after_write))
 
 
-async def _dry_run(context: Context, orchestration: ResolvedOrchestration) -> PreviewResponse:
+async def dry_run(context: Context, orchestration: ResolvedOrchestration) -> PreviewResponse:
+    """Return what an experiment would do now. The result may quote its secrets."""
     caller = CALLER.get()
     lookup_error = None
     # A node's checks of an experiment might run as root, so a read-only viewer must not be able to trigger them.

@@ -24,7 +24,8 @@ _DOCUMENT_SIGNS: Final = re.compile(rb"raftchaos\.io/|kind\W+Chaos(Orchestration
 """A null byte is a sign of UTF-16, in which the others would not be found."""
 _OTHER_OWN_FILE: Final = re.compile(rb'^accepted:|\A\{\s*"formatVersion"', re.MULTILINE)
 """The accepted findings, or the report of a scan."""
-_SETTINGS_NAMES: Final = ("peer.yaml", "scan.yaml")
+SERVICE_OPTIONS_FILE_NAME: Final = "init.yaml"
+_SETTINGS_NAMES: Final = ("peer.yaml", "scan.yaml", SERVICE_OPTIONS_FILE_NAME)
 _MISNAMED_SUFFIXES: Final = ("", ".txt")
 """What an editor gives a file whose user has chosen no suffix. Any other, such as `.bak`, is taken to be deliberate."""
 

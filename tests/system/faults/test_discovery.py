@@ -11,6 +11,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from raftchaos.client.messages.suite_proposal import LeftOutEvent, SuiteProposal
+from raftchaos.experiments.suites import SystemPart
+from raftchaos.experiments.validation.loader import parse_suite
 from raftchaos.faults.discovery.connection_use import MIN_IDLE_SECONDS
 from raftchaos.faults.discovery.watch import MAX_CALLS
 from raftchaos.faults.results.inventory import DiscoveryGapKind
@@ -208,7 +211,7 @@ def test_a_dependency_behind_a_proxy_is_shown_as_its_upstream(hosts: list[Host])
     start(host, "cache", SERVER.format(port=6379))
     host.run("raftchaos peer &> peer.log &")
     wait_for(host, "raftchaos status --wait")
-    host.run("raftchaos proxy add redis --listen 127.0.0.1:16379 --upstream localhost:6379")
+    host.run("raftchaos proxy add redis 127.0.0.1:16379 localhost:6379")
     start(host, "shop", POOL.format(address=("127.0.0.1", 16379)))
     (link,) = discover(host).links_from("shop")
     assert (link.dependency, link.port, link.protocol, link.proxy) == ("cache", 6379, "redis", "redis")
@@ -282,3 +285,30 @@ def test_init_records_observed_http_in_the_experiment(hosts: list[Host]) -> None
     (errors,) = (host.folder / "chaos/experiments").glob("*-errors.yaml")
     assert errors.name == "3-shop-rates-errors.yaml"
     assert "speaksHttp: true" in errors.read_text()
+
+
+def test_the_api_proposes_the_suite_that_init_writes_and_pages_reach_a_new_link(hosts: list[Host]) -> None:
+    host = hosts[0]
+    start(host, "rates", WEB_SERVER.format(port=7000))
+    start(host, "database", SERVER.format(port=5000))
+    second_link = 'import os, threading\ndef later():\n    while not os.path.exists("/run/released"): time.sleep(0.2)\n'
+    second_link += '    kept.append(socket.create_connection(("127.0.0.1", 5000)))\n'
+    second_link += "kept = []\nthreading.Thread(target=later).start()"
+    calls = REQUESTS.format(address=("127.0.0.1", 7000), per_connection=1, request="GET")
+    start(host, "shop", second_link + calls, AS_NOBODY)
+    host.run("python -m http.server 8080 &> page.log &", "raftchaos peer --insecure &> peer.log &")
+    wait_for(host, "curl -f 127.0.0.1:7480/api/v1/status && curl -f 127.0.0.1:8080")
+    host.run("export RAFTCHAOS_PEER=http://127.0.0.1:7480")
+    wait_for(host, "raftchaos status --wait")
+    request = """-H 'Content-Type: application/json' -d '{"seconds": 3}' 127.0.0.1:7480/api/v1/discovery/suite"""
+    host.run(f"curl -s --fail-with-body {request} > proposal.json || (cat proposal.json; false)")
+    proposal = msgspec.json.decode((host.folder / "proposal.json").read_text(), type=SuiteProposal)
+    assert LeftOutEvent("shop", "rates", "failoverWithoutConnections") in proposal.left_out_events
+    proposed = parse_suite(proposal.suite, "proposal").suite
+    assert proposed.known == (SystemPart("shop"), SystemPart("shop", "rates"))
+
+    host.run("raftchaos init --all --url shop=http://127.0.0.1:8080/ --seconds 3 < /dev/null")
+    files = sorted((host.folder / "chaos/shop/experiments").iterdir())
+    assert [file.stem.partition("-")[2] for file in files] == [experiment.name for experiment in proposed.experiments]
+    host.run("touch /run/released", "raftchaos init --all < /dev/null", "raftchaos validate chaos")
+    assert "application.yaml" in (host.folder / "chaos/shop/experiments/1-shop-database-slow.yaml").read_text()

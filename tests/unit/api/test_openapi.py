@@ -95,6 +95,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("DELETE", "/freezes/{id}"): ("sale", None),
         ("POST", "/objectives"): ("", {"objectives": [to_plain(objective("disks"))], "check": False}),
         ("GET", "/discovery"): ("?seconds=0", None),
+        ("POST", "/discovery/suite"): ("", {"seconds": 1}),
         ("GET", "/discovery/node"): ("?seconds=0", None),
         ("POST", "/objectives/query"): ("", {"source": to_plain(objective("disks").source)}),
         ("GET", "/objectives"): ("", None),

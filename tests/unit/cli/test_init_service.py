@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from raftchaos.cli.init import all_services as init_all
 from raftchaos.cli.init import service as init_service
-from raftchaos.cli.init.service import _audit_note, accepted_experiments, discovery_notes, plan_notes
+from raftchaos.cli.init.service import accepted_experiments, audit_note, discovery_notes, plan_notes
+from raftchaos.cli.init.service_options import OptionsByService
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.system.generated_files import MANIFEST_NAME
 from raftchaos.faults.results.inventory import ServiceKind
@@ -34,7 +35,7 @@ def service(nodes: str = "bc", name: str = "shop") -> MappedService:
 
 
 def notes_about(dependency: Dependency) -> list[str]:
-    return plan_notes(ServicePlan(service(), [dependency], True))
+    return plan_notes(ServicePlan(service("b"), [dependency], True))
 
 
 @pytest.fixture
@@ -46,7 +47,9 @@ def init_services(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[.
     def run(*names: str, force: bool = False) -> list[str]:
         service_map = replace(NO_LINKS, services=tuple(service(name=name) for name in names))
         monkeypatch.setattr(init_all, "discover_services", lambda *_: service_map)
-        init_all.init_all(tmp_path, ServiceOptions(), watch_seconds=1, peers="auto", output="json", force=force)
+        init_all.init_all(
+            tmp_path, ServiceOptions(), OptionsByService({}), watch_seconds=1, peers="auto", output="json", force=force
+        )
         return sorted(folder.name for folder in tmp_path.glob("*/"))
 
     return run
@@ -100,6 +103,9 @@ def test_advice_on_missing_errors_replaces_the_files_that_were_just_written(prot
         ("--service shop --audit http://shop/orders /orders", "has no {record}"),
         ("--service shop --audit http://ann@shop/{record} /orders", "first value of --audit"),
         ("--service shop --audit http://shop/{record} ftp://shop", "second value of --audit"),
+        ("--all --url http://shop/?a=b", "--url must name its service"),
+        ("--all --audit http://shop/{record} /orders", "--audit must name its service"),
+        ("--all --audit worker=http://shop/orders /orders", "has no {record}"),
         ("--optional redis", "--optional applies only with --service"),
     ],
 )
@@ -112,9 +118,9 @@ def test_options_that_do_not_fit_are_refused(
 
 def test_a_worker_is_offered_the_audit() -> None:
     worker = service("b")
-    assert "--audit" in str(_audit_note(ServicePlan(worker, [DATABASE], False)))
+    assert "--audit" in str(audit_note(ServicePlan(worker, [DATABASE], False)))
     server = replace(worker, instances=(ServiceInstance(node="b", addresses=(TcpAddress("10.0.0.2", 80),)),))
-    assert _audit_note(ServicePlan(server, [DATABASE], False)) is None
+    assert audit_note(ServicePlan(server, [DATABASE], False)) is None
 
 
 def test_open_unix_sockets_are_named() -> None:
@@ -143,8 +149,11 @@ def test_what_a_failover_lacks_is_named(protocol: str) -> None:
 
 
 def test_refused_experiments_are_named(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    plan = ServicePlan(service(), [DATABASE], False)
     refusal = RefusalView("refused", "no", "ask")
     refused = [RefusedExperiment("slow", refusal, False), RefusedExperiment("failover", refusal, True)]
-    monkeypatch.setattr(init_service, "call_peer", lambda *_: DryRunResult([], refused, set()))
-    accepted_experiments(ServicePlan(service(), [DATABASE], False), None, "auto")
+    monkeypatch.setattr(
+        init_service, "call_peer", lambda *_: DryRunResult(list(plan_experiments(plan)), refused, set())
+    )
+    accepted_experiments(plan, None, "auto")
     assert capsys.readouterr().err == "note: left out slow: no; ask\nnote: left out a step of failover: no; ask\n"

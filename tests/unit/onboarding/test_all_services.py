@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import MappedService, ServiceInstance, ServiceMap
-from raftchaos.onboarding.all_services import Omission, find_omission, plan_all_services
+from raftchaos.onboarding.all_services import EarlierService, Omission, find_omission, plan_all_services
 from raftchaos.onboarding.planning import ServiceOptions
 from raftchaos.onboarding.project_files import read_acceptance, write_experiments
 from raftchaos.onboarding.service_experiments import plan_experiments
-from raftchaos.onboarding.service_folders import read_earlier_choices
+from raftchaos.onboarding.service_folders import read_earlier_services
 from raftchaos.onboarding.service_plan import Dependency, ServicePlan
 
 NO_LINKS = ServiceMap(watched_seconds=5, services=(), links=(), nodes=(), missing_nodes=(), index=0)
@@ -31,8 +31,8 @@ def write_shop(folder: Path, objective: str = "errors") -> list[Path]:
 
 
 def omission_below(folder: Path, candidate: MappedService, *, force: bool) -> Omission | None:
-    earlier_choices = read_earlier_choices(folder, [candidate.name], force=force)
-    return find_omission(candidate, NO_LINKS, earlier_choices.get(candidate.name))
+    earlier = read_earlier_services(folder, [candidate.name], force=force)
+    return find_omission(candidate, NO_LINKS, earlier[candidate.name].omission)
 
 
 @pytest.mark.parametrize(
@@ -92,9 +92,9 @@ def test_deleting_all_experiments_starts_over(tmp_path: Path) -> None:
 def test_a_map_yields_documents_and_omissions_without_files() -> None:
     names = ("shop", "Shop", "sshd", "mail", "billing")
     service_map = replace(NO_LINKS, services=tuple(map(service, names)))
-    system = plan_all_services(service_map, ServiceOptions(), {}, {"billing": Omission.EXCLUDED})
+    system = plan_all_services(service_map, ServiceOptions(), {}, {"billing": EarlierService(Omission.EXCLUDED)})
     for plan in system.plans:
-        system.add_experiments(plan.service.name, [] if plan.service.name == "mail" else list(plan_experiments(plan)))
+        system.add_experiments(plan, [] if plan.service.name == "mail" else list(plan_experiments(plan)))
     assert list(system.experiments) == ["shop"]
     assert system.omitted == {
         Omission.SYSTEM_PROGRAM: ["sshd"],
