@@ -62,7 +62,6 @@ VERSION = 18
 FIRST_RELEASE = "0.4.0"
 """The oldest release whose peers can be in a cluster with this one. All later ones support its commands."""
 
-_SUITES_RELEASE: Final = "0.5.0"
 _NO_CALLER: Final = Raw(record.pack(None))
 
 
@@ -459,15 +458,11 @@ class FireSchedule(LeaderCommand, frozen=True):
 class SaveSuite(Command, frozen=True):
     """Add a suite, or replace the one with the same name and keep its history."""
 
-    min_release = _SUITES_RELEASE
-
     saved: SavedSuite
 
 
 class SuspendSuite(Command, frozen=True):
     """Suspend the schedule of a suite, or resume it, like `SuspendSchedule`."""
-
-    min_release = _SUITES_RELEASE
 
     name: str
     suspended: bool
@@ -477,8 +472,6 @@ class SuspendSuite(Command, frozen=True):
 class DropSuite(Command, frozen=True):
     """Delete a suite. Runs that it has started continue."""
 
-    min_release = _SUITES_RELEASE
-
     name: str
 
 
@@ -487,8 +480,6 @@ class FireSuite(LeaderCommand, frozen=True):
 
     As with `FireSchedule`, a `reason` skips the firing. With neither that nor `start_ms`, only the due time changes.
     """
-
-    min_release = _SUITES_RELEASE
 
     name: str
     at_ms: EpochMs
@@ -501,8 +492,6 @@ class FireSuite(LeaderCommand, frozen=True):
 class SubmitSuiteRun(Command, frozen=True):
     """Accept a run of a suite without saving the suite. The submitter chooses `id`, which deduplicates the request."""
 
-    min_release = _SUITES_RELEASE
-
     id: str
     suite: ResolvedSuite
     options: SuiteRunOptions = SuiteRunOptions()
@@ -510,8 +499,6 @@ class SubmitSuiteRun(Command, frozen=True):
 
 class StartSavedSuite(Command, frozen=True):
     """Accept a run of the saved suite `name`, like `SubmitSuiteRun`."""
-
-    min_release = _SUITES_RELEASE
 
     id: str
     name: str
@@ -521,15 +508,11 @@ class StartSavedSuite(Command, frozen=True):
 class RenewSuiteRun(Command, frozen=True):
     """Renew the lease of an attended suite run."""
 
-    min_release = _SUITES_RELEASE
-
     id: str
 
 
 class CancelSuiteRun(Command, frozen=True):
     """Let a suite run start no further task, and cancel its current one unless `keeps_task` is set."""
-
-    min_release = _SUITES_RELEASE
 
     id: str
     reason: str = ""
@@ -538,8 +521,6 @@ class CancelSuiteRun(Command, frozen=True):
 
 class BeginSuiteRun(LeaderCommand, frozen=True):
     """Record how a suite differs from the running system, and what the cluster knows of each of its experiments."""
-
-    min_release = _SUITES_RELEASE
 
     id: str
     histories: tuple[EntryHistory, ...]
@@ -552,8 +533,6 @@ class BeginSuiteRun(LeaderCommand, frozen=True):
 class StartSuiteTask(LeaderCommand, frozen=True):
     """Submit the task of a suite run's next attempt. A second command for the same attempt is refused."""
 
-    min_release = _SUITES_RELEASE
-
     id: str
     attempt: Attempt
     orchestration: ResolvedOrchestration
@@ -563,8 +542,6 @@ class StartSuiteTask(LeaderCommand, frozen=True):
 class RefuseSuiteTask(LeaderCommand, frozen=True):
     """Use up a suite run's next attempt, because its task cannot start."""
 
-    min_release = _SUITES_RELEASE
-
     id: str
     attempt: Attempt
     reason: str
@@ -573,16 +550,12 @@ class RefuseSuiteTask(LeaderCommand, frozen=True):
 class RecordSuiteResult(LeaderCommand, frozen=True):
     """Store the result of a suite run's current task."""
 
-    min_release = _SUITES_RELEASE
-
     id: str
     result: EntryResult
 
 
 class StopSuiteRun(LeaderCommand, frozen=True):
     """Let a suite run start no further task, and cancel its current one with `message` as the reason."""
-
-    min_release = _SUITES_RELEASE
 
     id: str
     reason: StopReason
@@ -591,8 +564,6 @@ class StopSuiteRun(LeaderCommand, frozen=True):
 
 class FinishSuiteRun(LeaderCommand, frozen=True):
     """Move a suite run to the history, with the outcome that the leader has computed."""
-
-    min_release = _SUITES_RELEASE
 
     id: str
     outcome: SuiteOutcome

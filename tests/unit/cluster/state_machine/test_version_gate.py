@@ -50,8 +50,9 @@ def test_commands_of_the_first_release_are_never_held_back() -> None:
 
 
 def test_every_command_says_which_release_brought_it() -> None:
-    later_kinds = {kind: cls.min_release for kind, cls in c.KINDS.items() if cls.min_release != c.FIRST_RELEASE}
-    assert later_kinds == {kind: "0.5.0" for kind in c.KINDS if "Suite" in kind}
+    assert {kind for kind, cls in c.KINDS.items() if cls.min_release == c.FIRST_RELEASE} == set(c.KINDS), (
+        "and no release did yet"
+    )
     for kind, cls in c.KINDS.items():
         assert c.kind_of(msgpack.packb([c.VERSION, kind, {}])) is cls
 
