@@ -60,7 +60,8 @@ def judge_task(run: SuiteRun, definition: CellDefinition, summary: FinishedTask,
     if cell is None:
         # Without the report, only a pass shows that the service is fit for the next experiment.
         broken_service = None if summary.verdict is Verdict.PASSED else definition.service
-        return replace(result, should_repeat=summary.status not in _FINAL_STATUSES, broken_service=broken_service)
+        is_final = summary.verdict is Verdict.FAILED or summary.status in _FINAL_STATUSES
+        return replace(result, should_repeat=not is_final, broken_service=broken_service)
     result = replace(
         result,
         is_conclusive=cell.is_conclusive,

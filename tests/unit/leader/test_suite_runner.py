@@ -97,9 +97,9 @@ def test_a_broken_service_blocks_itself_and_its_callers(cluster: SuiteCluster) -
 
 def test_a_task_without_a_report_spares_its_service_unless_it_passed(cluster: SuiteCluster) -> None:
     cluster.has_reports = False
-    cluster.script[SLOW] = [results.FAILS, results.FAILS]
+    cluster.script[SLOW] = [results.FAILS]
     view = cluster.complete(suite_of(SLOW, DOWN))
-    assert (cluster.started, view.exit_code, view.cells[1].blocked_by) == ([SLOW, SLOW], 1, "shop")
+    assert (cluster.started, view.exit_code, view.cells[1].blocked_by) == ([SLOW], 1, "shop")
 
 
 def test_with_consent_a_broken_service_is_restarted_and_the_run_goes_on(cluster: SuiteCluster) -> None:
