@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from raftchaos.common import limits
 from raftchaos.common.schema.base import SpecModel, document_fields
 from raftchaos.experiments.spec.assertions import Assertion
 from raftchaos.experiments.spec.documents import Metadata, OrchestrationSpec, ScenarioSpec
@@ -14,7 +15,9 @@ from raftchaos.experiments.spec.rollouts import Rollout
 from raftchaos.experiments.spec.safety import Safety
 from raftchaos.experiments.spec.schedule import ScheduleSpec
 from raftchaos.experiments.spec.steps import ScenarioFault, Step
+from raftchaos.experiments.spec.suite import KnownPart, SuiteSpec
 from raftchaos.experiments.spec.targets import TargetNodes, TargetPods, TargetService
+from raftchaos.experiments.suites import MAX_SUITE_EXPERIMENTS
 from raftchaos.faults.spec.catalog_text import render_field_table
 from raftchaos.probes.spec.application import ApplicationRequest, ApplicationSpec
 from raftchaos.probes.spec.write_audit import WriteAuditSpec
@@ -486,6 +489,23 @@ spec:
   steps: [{name: bad, scenario: bad-day, parameters: {latencyMs: 900}}]
 """,
     ),
+    _Section(
+        "ChaosSuite",
+        "A set of experiments that the cluster runs one after another, and reports as one table. It holds at most "
+        f"{MAX_SUITE_EXPERIMENTS} experiments and {limits.MAX_DOCUMENT_BYTES // 1024} KiB, and none of them may have a "
+        "schedule of its own.",
+        SuiteSpec,
+        """\
+apiVersion: raftchaos.io/v1
+kind: ChaosSuite
+metadata: {name: weekly}
+spec:
+  schedule: {cron: "0 2 * * 1", timeZone: Europe/Berlin}
+  windowSeconds: 7200
+  allow: [restartService]
+""",
+    ),
+    _Section("ChaosSuite: known", "One service or link that the suite knows.", KnownPart, ""),
     _Section(
         "Application",
         "The application under test, described once for all experiments of a project. `raftchaos init` writes it to "
