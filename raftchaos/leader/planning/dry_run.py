@@ -54,6 +54,8 @@ def pack_dry_run_state(state: ClusterState) -> bytes:
         outcome_counts={},
         notices={},
         cells={},
+        # Only the space that they take matters.
+        finished_suite_runs={run.id: replace(run, entries=()) for run in state.finished_suite_runs.values()},
         access=Access(),
     )
     return snapshot.pack(snapshot.Snapshot(0, state, ResultCache()))
