@@ -32,7 +32,7 @@ def commands(page: str) -> list[str]:
 @pytest.mark.parametrize("experiment", EXPERIMENTS)
 def test_an_experiment_is_valid(experiment: str) -> None:
     documents = load_documents(experiment, "example.yaml")
-    assert resolve(documents) or [document.kind for document in documents] == ["Application"]
+    assert resolve(documents) or [document.kind for document in documents] in (["Application"], ["ChaosSuite"])
 
 
 @pytest.mark.parametrize("name", PAGES)
