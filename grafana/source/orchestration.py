@@ -4,7 +4,19 @@ from __future__ import annotations
 
 from typing import Final
 
-from grafana.source.panels import BAD_IF_ANY, GREEN, RED, YELLOW, Row, bars, heatmap_panel, lines, number, table_panel
+from grafana.source.panels import (
+    BAD_IF_ANY,
+    GREEN,
+    RED,
+    YELLOW,
+    Row,
+    bars,
+    heatmap_panel,
+    lines,
+    look_back,
+    number,
+    table_panel,
+)
 from grafana.source.queries import (
     Query,
     cluster,
@@ -22,7 +34,9 @@ from grafana.source.queries import (
 from grafana.source.words import RESULTS, STEPS
 
 NAME: Final = "raftchaos-orchestration"
-PURPOSE: Final = "Experiments: progress, steps, effect of the faults, and whether every fault was reverted."
+PURPOSE: Final = (
+    "Experiments: progress, results of suites, steps, effect of the faults, and whether every fault was reverted."
+)
 VARIABLES: Final = ("task",)
 
 _NOW: Final = Row(
@@ -227,4 +241,32 @@ _FAULTS: Final = Row(
     open=False,
 )
 
-ROWS: Final = (_NOW, _STEPS, _FAULTS)
+_SHARE: Final = selector("raftchaos_suite_passed_ratio")
+_TREND_DAYS: Final = 90
+"""Enough for a dozen weekly runs."""
+_SUITES: Final = Row(
+    "How does the system fare in its suites?",
+    (
+        bars(
+            "Cells that passed",
+            "What share of the applicable cells passed in each suite's latest run?",
+            Query(f"max by (job, suite) ({_SHARE})", "{{suite}}", instant=True),
+            unit="percentunit",
+            maximum=1,
+        ),
+        look_back(
+            lines(
+                "Trend of the cells that passed",
+                "Has the system become weaker or stronger from run to run?",
+                # The window bridges an election, in which no peer exports the share.
+                Query(f"min by (job, suite) (last_over_time({_SHARE}[$__rate_interval]))", "{{suite}}"),
+                unit="percentunit",
+                soft_max=1,
+                width=16,
+            ),
+            _TREND_DAYS,
+        ),
+    ),
+)
+
+ROWS: Final = (_NOW, _SUITES, _STEPS, _FAULTS)

@@ -149,6 +149,12 @@ def center_on_present(panel: Panel, minutes: int) -> Panel:
     return panel
 
 
+def look_back(panel: Panel, days: int) -> Panel:
+    """Make a panel show this many days, instead of the dashboard's time range."""
+    panel.builder.time_from(f"{days}d")
+    return panel
+
+
 def duration(minutes: int) -> str:
     """Return a duration as Grafana and Prometheus both read it."""
     return f"{minutes}m" if minutes % 60 else f"{minutes // 60}h"
@@ -175,11 +181,17 @@ def bars(
     unit: str = "none",
     thresholds: Thresholds = NEUTRAL,
     colors: Mapping[str, str] | None = None,
+    maximum: float | None = None,
     width: int = 8,
     height: int = 8,
 ) -> Panel:
-    """Return a bar gauge of each series' latest value. `colors` fixes the colors of series by name."""
+    """Return a bar gauge of each series' latest value.
+
+    `colors` fixes the colors of series by name. `maximum` is the value of a full bar, which is otherwise the largest.
+    """
     builder = _common(bargauge.Panel(), title, question, queries, unit, thresholds)
+    if maximum is not None:
+        builder.max(maximum)
     builder.reduce_options(common.ReduceDataOptions().calcs(["lastNotNull"])).min(0)
     builder.orientation(kinds.VizOrientation.HORIZONTAL).display_mode(kinds.BarGaugeDisplayMode.BASIC)
     _set_colors(builder, colors)

@@ -14,6 +14,7 @@ _METRIC_PREFIXES_BY_TEXT: Final = {
     "Waiting for an event in the cluster": ("chaos_events_", "raft_commit_seconds"),
     "Waiting for an experiment": ("orchestration_", "step_status", "task_status"),
     "Waiting for an experiment to end": ("task_duration_",),
+    "Waiting for a run of a suite to end": ("suite_",),
     "Waiting for a step to end": ("step_duration_",),
     "Waiting for a fault": ("fault_effect_", "fault_injections_"),
     "Waiting for a fault to affect a request": ("endpoint_affected_",),

@@ -105,18 +105,18 @@ def _describe_restart(restart: RestartView) -> str:
     return f"{restart.experiment} left {restart.service} broken, {ending}."
 
 
-def describe_gaps(view: SuiteRunView) -> list[str]:
-    """Return the sentences on the differences between a suite and the running system."""
+def describe_gaps(view: SuiteRunView, max_names: int | None = None) -> list[str]:
+    """Return the sentences on the differences between a suite and the running system, with up to `max_names` each."""
     sentences = []
-    if view.counts.untested and view.untested:
-        omitted_count = view.counts.untested - len(view.untested)
-        names = _list_parts(view.untested) + (f" and {omitted_count} more" if omitted_count else "")
+    if view.untested:
+        names = _list_parts(view.untested[:max_names], view.counts.untested)
         command = "raftchaos init --all" if view.covers_system else "raftchaos init"
         sentences.append(f"Untested: {names}. To add the experiments, repeat `{command}`.")
     elif view.counts.untested:
         sentences.append(f"Untested: {view.counts.untested} of the services and links.")
     if view.gone:
-        sentences.append(f"Gone: {_list_parts(view.gone)}. If that is intended, delete the experiments.")
+        names = _list_parts(view.gone[:max_names], len(view.gone))
+        sentences.append(f"Gone: {names}. If that is intended, delete the experiments.")
     if view.covers_system and view.has_details and view.progress is None and not view.is_compared:
         sentences.append("The suite was not compared with the running system, so parts of that may be untested.")
     return sentences
@@ -127,8 +127,9 @@ def part_name(part: SystemPart) -> str:
     return part.service if part.dependency is None else f"{part.service} → {part.dependency}"
 
 
-def _list_parts(parts: Sequence[SystemPart]) -> str:
-    return ", ".join(map(part_name, parts))
+def _list_parts(parts: Sequence[SystemPart], total: int) -> str:
+    names = ", ".join(map(part_name, parts))
+    return f"{names} and {total - len(parts)} more" if total > len(parts) else names
 
 
 def change_line(change: CellChange) -> str:

@@ -17,7 +17,7 @@ from raftchaos.common.schema.secrets import SECRET
 MAX_MATCH_LENGTH: Final = 256
 """The maximum length of one pattern in a matcher, which selects the requests that a fault affects."""
 _MAX_DESCRIPTION_CHARS: Final = 4 * 1024
-_MAX_BODY_CHARS: Final = 4 * 1024
+MAX_BODY_CHARS: Final = 4 * 1024
 _MAX_HOST_NAME_CHARS: Final = 200  # Limited because host names become part of file names.
 _HOST_AND_PORT = r"(?ai)(?:[a-z0-9][-a-z0-9]*\.)*[a-z](?:[-a-z0-9]*[a-z0-9])?(?::([0-9]{1,5}))?"
 _ADDRESS_AND_PORT = re.compile(r"(?:([0-9.]+)|\[([0-9A-Fa-f]*:[0-9A-Fa-f:]+)\]):([0-9]{1,5})")
@@ -218,7 +218,7 @@ HeaderPatterns = Annotated[dict[HttpToken, Annotated[Globs, SECRET]], Meta(max_l
 The patterns are secret, because users may select their own requests by matching an access token.
 """
 
-Body = Annotated[str, Meta(max_length=_MAX_BODY_CHARS), TEXT_OR_JSON]
+Body = Annotated[str, Meta(max_length=MAX_BODY_CHARS), TEXT_OR_JSON]
 """The body of a message."""
 
 RequestBody = Annotated[Body, SECRET]

@@ -29,6 +29,7 @@ from raftchaos.monitoring.metrics.task_series import (
     TaskSeries,
     failing_cells_family,
     skipping_schedules_family,
+    suite_shares_family,
     task_counter_families,
 )
 
@@ -60,6 +61,7 @@ class MetricsExporter:
             *task_counter_families(counts),
             failing_cells_family(source.state, is_leader=source.status().role == "leader"),
             skipping_schedules_family(source.state, is_leader=source.status().role == "leader"),
+            suite_shares_family(source.state, is_leader=source.status().role == "leader"),
             *fault_families(source, counts),
             *traffic_families(source.traffic),
             *analytics_families(report, source.health_score(), counts, source.dropped_analyst_messages),

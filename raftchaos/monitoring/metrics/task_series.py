@@ -22,6 +22,7 @@ from raftchaos.cluster.state.tasks import Task
 from raftchaos.common import limits
 from raftchaos.experiments.schedules import Schedule
 from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.experiments.suites import counts_in_trend
 from raftchaos.monitoring.metrics.catalog.metric import OTHER
 from raftchaos.monitoring.metrics.catalog.orchestration import MODES, RESULTS, STEP_STATUSES, TASK_STATUSES
 from raftchaos.monitoring.metrics.counts import PeerCounters
@@ -104,6 +105,16 @@ def failing_cells_family(state: ClusterState, *, is_leader: bool) -> Family:
             # Cells that differ only in their namespace share a series, which has the later time.
             since_by_labels[labels] = max(since_by_labels.get(labels, 0.0), since_ms / 1000)
     return family("raftchaos_cell_failing_since_timestamp_seconds", sorted(since_by_labels.items()))
+
+
+def suite_shares_family(state: ClusterState, *, is_leader: bool) -> Family:
+    """Return the last point of each suite's trend. As with cells, only the leader has any."""
+    shares = {}
+    for run in state.finished_suite_runs.values() if is_leader else ():
+        share = None if run.outcome is None else run.outcome.counts.passed_share
+        if share is not None and counts_in_trend(run.stop_reason):
+            shares[run.name] = share
+    return by_label("raftchaos_suite_passed_ratio", shares)
 
 
 def _decode_stats(data: bytes) -> _FinishedTaskStats:

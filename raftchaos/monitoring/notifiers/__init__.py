@@ -6,5 +6,6 @@ of leader. Receivers can recognize a repeated notice by its ID.
 - `dispatcher` runs on the leader. It delivers the pending notices to one receiver, retries, and records the deliveries.
 - `notifier` makes a single delivery attempt. The HTTP request runs in the sandboxed process that also runs probes.
 - `payloads` builds the request bodies and the signature of a webhook request.
+- `suite_payloads` says what those bodies have of a suite run.
 - `config` declares the receivers in a peer's configuration file.
 """

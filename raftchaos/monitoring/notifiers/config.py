@@ -4,9 +4,9 @@
       - {name: pager, type: webhook, url: "https://example.com/hooks/chaos", secret-file: /etc/raftchaos/pager.secret}
       - {name: chat, type: slack, url-file: /etc/raftchaos/chat.url}
 
-With `only: failures`, a receiver is not notified of tasks whose verdict is `passed` or `observed`, unless their faults
-may still be active. A Slack URL is a secret, so it is read from a file, as is a webhook's secret key. Both files are
-read at startup.
+With `only: failures`, a receiver is not notified of suite runs that passed, or of tasks whose verdict is `passed` or
+`observed`, unless their faults may still be active. A Slack URL is a secret, so it is read from a file, as is a
+webhook's secret key. Both files are read at startup.
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
+from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.dedup import RequestIdGenerator
 from raftchaos.cluster.state.notices import Notice
@@ -21,6 +22,7 @@ from raftchaos.cluster.state_machine.commands import NoticesDelivered, encode
 from raftchaos.common import limits
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.system.clock import Backoff, Clock
+from raftchaos.dependency_table.suite_view import run_view
 from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
 from raftchaos.raft.replicated_log import ReplicatedLog
 
@@ -104,7 +106,7 @@ class NoticeDispatcher:
     async def _deliver(self, notice: Notice) -> None:
         self._last_attempted_position = notice.position
         try:
-            await self._notifier.send(notice)
+            await self._notifier.send(notice, self._view_for(notice))
         except DeliveryError as error:
             self._meter.notified(self._notifier.type, "failed")
             delay = self._backoff.next()
@@ -121,6 +123,12 @@ class NoticeDispatcher:
             self._backoff.reset()
             self._unrecorded_ids[notice.id] = None
             self._meter.notified(self._notifier.type, "sent")
+
+    def _view_for(self, notice: Notice) -> SuiteRunView | None:
+        """Return the view of a notice's suite run, or None if it has none or the cluster has dropped that."""
+        state = self._state()
+        run = None if notice.suite_run is None else state.finished_suite_runs.get(notice.suite_run.id)
+        return None if run is None else run_view(state, run, notice.wall_ms)
 
     def _record_deliveries(self, *, has_more: bool) -> None:
         """Propose a Raft command that records the delivered notices.

@@ -14,12 +14,13 @@ from urllib.request import getproxies, proxy_bypass
 from msgspec.structs import replace
 
 from raftchaos._version import VERSION
+from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.identity.private_files import check_private_file
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.files import absolute_path, read_regular_file
-from raftchaos.common.verdict import Verdict
+from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.measurements.probe_failure_text import describe_failure
 from raftchaos.measurements.probe_failures import ProbeFailure, UnexpectedStatus
 from raftchaos.monitoring.notifiers.config import SLACK, URL_RULE, NotifierSettings, is_secure_url
@@ -73,14 +74,13 @@ class Notifier:
             self._url = settings.url
             self._signing_key = secret
 
-    async def send(self, notice: Notice) -> None:
-        """Send a notice once, unless the receiver's settings filter it out.
+    async def send(self, notice: Notice, view: SuiteRunView | None = None) -> None:
+        """Send a notice once, unless the receiver's settings filter it out. `view` is that of its suite run, if any.
 
         Raises:
             DeliveryError: The receiver did not respond with a 2xx status in time.
         """
-        has_ended_well = notice.verdict in (Verdict.PASSED, Verdict.OBSERVED) and notice.unconfirmed_nodes is None
-        if self._only_failures and has_ended_well:
+        if self._only_failures and _has_ended_well(notice):
             return
         headers = {
             "User-Agent": f"raftchaos/{VERSION}",
@@ -88,9 +88,9 @@ class Notifier:
             ID_HEADER: global_notice_id(self._cluster_id, notice),
         }
         if self.type == SLACK:
-            body = slack_body(self._cluster_id, notice)
+            body = slack_body(self._cluster_id, notice, view)
         else:
-            body = webhook_body(self._cluster_id, notice)
+            body = webhook_body(self._cluster_id, notice, view)
             headers[SIGNATURE_HEADER] = signature(self._signing_key, int(self._clock.wall()), body)
         request = {"url": self._url, "method": "POST", "headers": headers, "body": body.decode()}
         if proxy := _proxy_for(self._url):
@@ -102,6 +102,12 @@ class Notifier:
             failure = replace(failure, redirect=None)  # The HTTP redirect may reveal the receiver's secret URL.
         if failure is not None:
             raise DeliveryError(describe_failure(failure))
+
+
+def _has_ended_well(notice: Notice) -> bool:
+    if notice.suite_run is not None:
+        return notice.suite_run.outcome.exit_code == EXIT_CODES[Verdict.PASSED]
+    return notice.verdict in (Verdict.PASSED, Verdict.OBSERVED) and notice.unconfirmed_nodes is None
 
 
 def _proxy_for(url: str) -> str | None:

@@ -1,7 +1,8 @@
 """The bodies and the signature of notification requests.
 
 Every attempt to deliver a notice sends the same body, even after a change of Raft leader, provided that both leaders
-run the same raftchaos version. Only the signature changes, because it includes a timestamp.
+run the same raftchaos version. Only the signature changes, because it includes a timestamp, and the summary of a suite
+run shrinks if the cluster has dropped that run's details meanwhile.
 """
 
 from __future__ import annotations
@@ -9,15 +10,22 @@ from __future__ import annotations
 import hashlib
 import hmac
 import json
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.cluster.state.notices import Notice, NoticeKind
+from raftchaos.common.errors import RevertFailed
 from raftchaos.common.schema.reason import Abridged, NameSample
+from raftchaos.common.schema.values import MAX_BODY_CHARS
+from raftchaos.monitoring.notifiers.suite_payloads import describe_run, run_fields, summary_lines
 from raftchaos.verdicts.wording.sentences import describe_explanation
 
 ID_HEADER: Final = "Raftchaos-Id"
 SIGNATURE_HEADER: Final = "Raftchaos-Signature"
+_LIST_LENGTHS: Final = (3, 2, 1)
+"""The lengths to which the lists of a summary are cut in turn. People read it in a chat."""
 _SLACK_ESCAPES: Final = (("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"))
 
 
@@ -33,9 +41,8 @@ def describe_notice(notice: Notice) -> str:
     actor_suffix = f" by {notice.caller_name}" if notice.caller_name else ""
     if notice.kind == NoticeKind.REVERT_FAILED:
         return f"The fault of run {notice.run} on {notice.node} could not be reverted{reason_suffix}"
-    if (run := notice.suite_run) is not None:
-        counts = run.outcome.counts
-        return f"The run {run.id} of {run.suite} has ended: {counts.passed} of {counts.applicable} cells passed"
+    if notice.suite_run is not None:
+        return describe_run(notice.suite_run)
     if notice.kind == NoticeKind.HALTED:
         return f"The cluster was halted from {notice.node}{actor_suffix}{reason_suffix}"
     outcome = f"Task {notice.task} has ended: {notice.status}, verdict {notice.verdict}{reason_suffix}"
@@ -51,8 +58,8 @@ def _describe_unconfirmed(nodes: NameSample) -> str:
     return f"Its faults may still be active on {names}: the revert is not confirmed. Run `raftchaos fault list`."
 
 
-def webhook_body(cluster: str, notice: Notice) -> bytes:
-    """Return the JSON body for a generic webhook."""
+def webhook_body(cluster: str, notice: Notice, view: SuiteRunView | None = None) -> bytes:
+    """Return the JSON body for a generic webhook. `view` is that of the notice's suite run, if it is kept."""
     payload: dict[str, Any] = {
         "id": global_notice_id(cluster, notice),
         "cluster": cluster,
@@ -73,17 +80,34 @@ def webhook_body(cluster: str, notice: Notice) -> bytes:
         "by": notice.caller_name,
         "revertUnconfirmed": notice.kind == NoticeKind.REVERT_FAILED or notice.unconfirmed_nodes is not None,
     }
+    run = notice.suite_run
+    if run is None:
+        return _encode(payload)
+    payload["revertUnconfirmed"] = run.outcome.exit_code == RevertFailed.spec.exit_code
+    payloads = ({**payload, "suiteRun": run_fields(run, view, max_items)} for max_items in _LIST_LENGTHS)
+    return _first_that_fits(payloads, {**payload, "suiteRun": run_fields(run, None, 0)})
+
+
+def slack_body(cluster: str, notice: Notice, view: SuiteRunView | None = None) -> bytes:
+    """Return the JSON body for Slack and compatible receivers. `view` is as for `webhook_body`."""
+
+    def payload_with(lines: Iterable[str]) -> dict[str, Any]:
+        text = "\n".join([describe_notice(notice), *lines])
+        for character, escape in _SLACK_ESCAPES:
+            text = text.replace(character, escape)
+        return {"text": f"{text}\n`{global_notice_id(cluster, notice)}`"}
+
+    summaries = [] if view is None else [summary_lines(view, max_items) for max_items in _LIST_LENGTHS]
+    return _first_that_fits(map(payload_with, summaries), payload_with(()))
+
+
+def _first_that_fits(payloads: Iterable[dict[str, Any]], shortest: dict[str, Any]) -> bytes:
+    """Encode the first payload that the sending probe accepts. A longer one would be tried again without end."""
+    return next((body for body in map(_encode, payloads) if len(body) <= MAX_BODY_CHARS), _encode(shortest))
+
+
+def _encode(payload: dict[str, Any]) -> bytes:
     return json.dumps(payload, ensure_ascii=False).encode("utf-8", "replace")
-
-
-def slack_body(cluster: str, notice: Notice) -> bytes:
-    """Return the JSON body for Slack and compatible receivers."""
-    text = describe_notice(notice)
-    for character, escape in _SLACK_ESCAPES:
-        text = text.replace(character, escape)
-    return json.dumps({"text": f"{text}\n`{global_notice_id(cluster, notice)}`"}, ensure_ascii=False).encode(
-        "utf-8", "replace"
-    )
 
 
 def signature(secret: bytes, timestamp: int, body: bytes) -> str:

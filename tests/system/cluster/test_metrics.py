@@ -60,11 +60,12 @@ UNCHANGED: Final = {
 EMPTY: Final = {
     "raftchaos_cell_failing_since_timestamp_seconds",
     "raftchaos_schedule_skipping",
+    "raftchaos_suite_passed_ratio",
     "raftchaos_objective_series",
     "raftchaos_objective_status",
     *(metric.name for metric in SERIES_METRICS),
 }
-"""The families that have no series at first, or without an objective, a failing cell or a skipped schedule."""
+"""The families without series at first, or without an objective, a failing cell, a suite run or a skipped schedule."""
 
 
 def scrape(peer: PeerProcess) -> Samples:

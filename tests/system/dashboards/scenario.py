@@ -121,7 +121,7 @@ def _run(
 
 
 def _fail_a_cell(cluster: Cluster, shop: Shop, record: ScenarioRecord) -> None:
-    """Run an experiment of the table of dependencies. It fails, because its probe gets the injected errors."""
+    """Run a suite of one cell. That fails, because its probe gets the injected errors."""
     url = f"http://127.0.0.1:{shop.ports['node-1']}/node-1"
     probe = {
         "name": "the shop answers",
@@ -135,8 +135,12 @@ def _fail_a_cell(cluster: Cluster, shop: Shop, record: ScenarioRecord) -> None:
     document = orchestration("parallel", [step], {"names": ["node-1"]}, steadyState=[probe])
     annotations = CellPosition("shop", "web", FaultKind.ERRORS).to_annotations()
     document["metadata"] = {"name": "cell", "annotations": annotations}
-    record.tasks["cell"] = cluster.submit(document)
-    cluster.wait_task(record.tasks["cell"], 90)
+    suite = {**document, "kind": "ChaosSuite", "metadata": {"name": "weekly"}, "spec": {"experiments": [document]}}
+    peer = cluster.running()[0]
+    path = f"/api/v1/suite-runs/{peer.post('/api/v1/suite-runs', {'document': suite}, timeout=60)['id']}"
+    wait_until(lambda: peer.get(path)["status"] == "finished", 120, "the suite run has ended", 1)
+    (cell,) = peer.get(path)["cells"]
+    record.tasks["cell"] = cell["task"]
 
 
 def _kill_the_leader(cluster: Cluster, shop: Shop, record: ScenarioRecord) -> None:

@@ -50,6 +50,8 @@ EMPTY_AT_FIRST = {
     "Task duration": _ENDED,
     "Duration of steps": _ENDED,
     "Duration of tasks": _ENDED,
+    "Cells that passed": _ENDED,
+    "Trend of the cells that passed": _ENDED,
     "Time to revert": "no fault has ended",
     "Time to detect": "an anomaly is found after a minute or two",
 }

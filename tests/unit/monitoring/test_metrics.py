@@ -21,6 +21,7 @@ from raftchaos.cluster.leases.node_lease import NodeLease
 from raftchaos.cluster.state.cells import CellHistory, CellResult, StoredCell
 from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
 from raftchaos.cluster.state_machine import commands
+from raftchaos.cluster.state_machine.commands import CancelSuiteRun
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.counters.interface import Meter
@@ -37,10 +38,15 @@ from raftchaos.monitoring.metrics.catalog import METRICS, max_series
 from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.exposition import MetricsExporter
-from raftchaos.monitoring.metrics.task_series import failing_cells_family, skipping_schedules_family
+from raftchaos.monitoring.metrics.task_series import (
+    failing_cells_family,
+    skipping_schedules_family,
+    suite_shares_family,
+)
 from raftchaos.monitoring.peer_health import DriftReport
 from tests.support.analytics.insights import WARNING
 from tests.support.core.state_machine_driver import finish_command, orchestration, step
+from tests.support.core.suite_cluster import FAILS, NOT_APPLICABLE, SuiteCluster, suite_of
 from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FakeMetricsSource, FixedClock, large_cluster_source
 from tests.support.requirements import require_programs
 from tests.support.sample_objectives import objective
@@ -284,6 +290,20 @@ def test_only_the_leader_reports_a_failing_cell_and_only_until_it_is_accepted() 
     (sample,) = failing_cells_family(state, is_leader=True).samples
     assert (sample.labels["experiment"], sample.labels["caller"], sample.value) == ("shop-db-down", "shop", 120)
     assert failing_cells_family(state, is_leader=False).samples == []
+
+
+def test_the_leader_reports_the_share_of_a_suites_latest_run_that_was_not_interrupted() -> None:
+    cluster = SuiteCluster()
+    suite = suite_of("shop-db-slow", "shop-db-down", "shop-db-failover")
+    cluster.complete(suite, "first")
+    cluster.script |= {"shop-db-down": [FAILS], "shop-db-failover": [NOT_APPLICABLE]}
+    cluster.complete(suite, "second")
+    cluster.begin(suite, "third")
+    cluster.must(CancelSuiteRun("third", "", False))
+    cluster.wait("third")
+    (sample,) = suite_shares_family(cluster.state, is_leader=True).samples
+    assert (sample.labels, sample.value) == ({"suite": "weekly"}, 0.5)
+    assert suite_shares_family(cluster.state, is_leader=False).samples == []
 
 
 def test_a_peer_reports_only_whether_its_own_state_differs(source: FakeMetricsSource, metrics: MetricsExporter) -> None:

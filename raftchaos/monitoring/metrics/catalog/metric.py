@@ -49,6 +49,7 @@ class DynamicLabel(Enum):
     CELL_FAULT = "its column in the table"
     CELL_ENVIRONMENT = "its environment, if any"
     SCHEDULES = "names of the schedules that are being skipped"
+    SUITES = "names of the suites with a kept run"
     NAMESPACES = "namespaces of the experiments in Kubernetes that have not ended"
     RESOURCES = f"names of the experiments in Kubernetes that have not ended (the newest {limits.MAX_TASK_SERIES})"
     """The names of the ChaosOrchestration resources, each of which defines an experiment in Kubernetes."""
@@ -75,6 +76,7 @@ class DynamicLabel(Enum):
             DynamicLabel.SERIES: 0,
             DynamicLabel.CELLS: 0,
             DynamicLabel.SCHEDULES: 0,
+            DynamicLabel.SUITES: 0,
         }.get(self, 1)
 
 

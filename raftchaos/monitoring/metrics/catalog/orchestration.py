@@ -141,6 +141,14 @@ METRICS: Final = (
         },
     ),
     Metric(
+        name="raftchaos_suite_passed_ratio",
+        type="gauge",
+        unit="0 to 1",
+        description="Share of the applicable cells that passed in a suite's latest run that nothing has interrupted; "
+        "exported only by the leader",
+        labels={"suite": DynamicLabel.SUITES},
+    ),
+    Metric(
         name="raftchaos_schedule_skipping",
         type="gauge",
         unit="0 or 1",

@@ -12,14 +12,18 @@ import pytest
 from aiohttp import web
 
 from raftchaos.cluster.state.dedup import RequestIdGenerator
+from raftchaos.cluster.state.suite_runs import Comparison, EntryHistory, SuiteRunOptions
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.commands import Command, Halt, NoticesDelivered, RegisterNode, decode, encode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock
+from raftchaos.experiments.suites import SuiteCounts, SuiteOutcome, SystemPart
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.notifiers.config import WEBHOOK, NotifierSettings
 from raftchaos.monitoring.notifiers.dispatcher import NoticeDispatcher
 from raftchaos.monitoring.notifiers.notifier import Notifier
+from tests.support.core.suite_cluster import suite_of
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.services.notification_receiver import NotificationReceiver, respond_ok, run_probe, secret_file
 from tests.support.waiting import until
@@ -120,6 +124,20 @@ async def cluster_with(folder: Path, **receivers: NotificationReceiver) -> Async
         finally:
             for peer in cluster.peers.values():
                 await peer.stop()
+
+
+async def test_the_end_of_a_suite_run_is_delivered_with_what_the_cluster_has_kept(tmp_path: Path) -> None:
+    receiver = NotificationReceiver()
+    async with cluster_with(tmp_path, pager=receiver) as cluster:
+        gone = (SystemPart("shop", "db"),)
+        term = cluster.peers["a"].log.status().term
+        cluster.commit(commands.LeaderStarted(term, "a"))
+        cluster.commit(commands.SubmitSuiteRun("run", suite_of("shop-db-slow"), SuiteRunOptions()))
+        cluster.commit(commands.BeginSuiteRun(term, "run", (EntryHistory(),), Comparison(gone=gone)))
+        cluster.commit(commands.FinishSuiteRun(term, "run", SuiteOutcome(SuiteCounts(gone=1), 4)))
+        await until(lambda: receiver.bodies)
+    (body,) = receiver.bodies
+    assert (body["kind"], body["suiteRun"]["gone"]) == ("suiteRunEnded", [{"service": "shop", "dependency": "db"}])
 
 
 async def test_only_the_leader_delivers_and_each_notice_is_sent_once(tmp_path: Path) -> None:

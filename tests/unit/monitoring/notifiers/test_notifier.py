@@ -16,7 +16,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.cluster.state.notices import Notice
+from raftchaos.cluster.state.notices import EndedSuiteRun, Notice
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.common.subprocesses.ports import free_port
@@ -25,10 +25,12 @@ from raftchaos.common.system.clock import SystemClock
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
 from raftchaos.experiments.statuses import ReasonCategory
+from raftchaos.experiments.suites import SuiteOutcome
 from raftchaos.monitoring.notifiers.config import SLACK, WEBHOOK, NotifierSettings
 from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
 from raftchaos.monitoring.notifiers.payloads import webhook_body
 from raftchaos.verdicts.wording.sentences import describe_explanation
+from tests.support.report.suite_runs import WEEKLY_RUN, failed, view_of
 from tests.support.services.notification_receiver import NotificationReceiver, run_probe, secret_file
 from tests.support.tls.server_certificates import write_certificate
 
@@ -154,6 +156,49 @@ async def test_every_receiver_hears_that_a_fault_may_still_be_active(tmp_path: P
         "the revert is not confirmed. Run `raftchaos fault list`."
     )
     assert slack_payload["text"].startswith(webhook_payload["text"])
+
+
+def suite_notice(exit_code: int) -> Notice:
+    run = EndedSuiteRun(WEEKLY_RUN.id, "weekly", None, SuiteOutcome(WEEKLY_RUN.counts, exit_code))
+    return replace(VERDICT, kind="suiteRunEnded", task="", status="", verdict="", reason="", suite_run=run)
+
+
+async def test_the_end_of_a_suite_run_is_sent_with_its_summary(tmp_path: Path) -> None:
+    async with NotificationReceiver() as receiver:
+        await webhook(tmp_path, receiver.url).send(suite_notice(1), WEEKLY_RUN)
+        await slack(tmp_path, receiver.url).send(suite_notice(1), WEEKLY_RUN)
+    webhook_payload, slack_payload = receiver.bodies
+    run = webhook_payload["suiteRun"]
+    assert (run["passedShare"], run["counts"]["failed"], run["failures"][0]["harm"]) == (17 / 25, 5, "lostWrites")
+    assert run["untested"] == [{"service": "api", "dependency": "minio"}]
+    assert "verdict failed. 17 of 25 applicable cells passed" in webhook_payload["text"]
+    lines = slack_payload["text"].splitlines()
+    assert lines[0] == webhook_payload["text"]
+    worst = lines.index("Failures, the most harmful first:") + 1
+    assert lines[worst].startswith("• worker → postgres, long outage: failed audit, restarted (65 s). To do: ")
+    assert lines[worst + 3] == "• and 2 more"
+
+
+@pytest.mark.parametrize(("advice_length", "failure_count"), [(1500, 1), (4000, 0)])
+async def test_a_summary_is_shortened_until_it_can_be_sent(
+    tmp_path: Path, advice_length: int, failure_count: int
+) -> None:
+    cells = [failed(f"service{number}-db-slow", 1, advice="ä" * (advice_length // 2)) for number in range(300)]
+    async with NotificationReceiver() as receiver:
+        for notifier in (webhook(tmp_path, receiver.url), slack(tmp_path, receiver.url)):
+            await notifier.send(suite_notice(1), view_of(cells))
+    webhook_payload, slack_payload = receiver.bodies
+    assert len(webhook_payload["suiteRun"].get("failures", ())) == failure_count
+    assert ("To do:" in slack_payload["text"]) == (failure_count > 0)
+
+
+async def test_only_a_suite_run_that_has_passed_is_no_failure(tmp_path: Path) -> None:
+    async with NotificationReceiver() as receiver:
+        settings = NotifierSettings("pager", WEBHOOK, receiver.url, secret_file(tmp_path, KEY), only_failures=True)
+        for exit_code in (0, 1, 4, 6):
+            await Notifier(settings, SystemClock(), CLUSTER, run_probe).send(suite_notice(exit_code))
+    sent = [(body["suiteRun"]["exitCode"], body["revertUnconfirmed"]) for body in receiver.bodies]
+    assert sent == [(1, False), (4, False), (6, True)]
 
 
 async def test_an_error_status_is_a_failure(tmp_path: Path) -> None:
