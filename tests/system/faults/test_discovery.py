@@ -72,6 +72,15 @@ while True:
             print("ready", flush=True)
             time.sleep(0.2)
 """
+STANDBY = """
+import os
+server = socket.create_server(("0.0.0.0", 8000))
+print("ready", flush=True)
+while True:
+    if os.path.exists("/run/active"):
+        socket.create_connection({address}).close()
+    time.sleep(0.2)
+"""
 POOLED = 1_000_000
 BURST = """
 print("ready", flush=True)
@@ -312,3 +321,23 @@ def test_the_api_proposes_the_suite_that_init_writes_and_pages_reach_a_new_link(
     assert [file.stem.partition("-")[2] for file in files] == [experiment.name for experiment in proposed.experiments]
     host.run("touch /run/released", "raftchaos init --all < /dev/null", "raftchaos validate chaos")
     assert "application.yaml" in (host.folder / "chaos/shop/experiments/1-shop-database-slow.yaml").read_text()
+
+
+@pytest.mark.release
+def test_an_experiment_of_init_follows_the_instance_that_calls_the_dependency(hosts: list[Host]) -> None:
+    a, b, _ = hosts
+    start(a, "rates", WEB_SERVER.format(port=7000))
+    for host in (a, b):
+        start(host, "shop", STANDBY.format(address=("10.78.0.1", 7000)), AS_NOBODY)
+    peer = "raftchaos peer --advertise $(hostname).example --listen 0.0.0.0:7480 --raft-listen 0.0.0.0:7481"
+    a.run(f"{peer} &> peer.log &")
+    wait_for(a, "raftchaos status --wait")
+    (join_token,) = re.findall(r"RAFTCHAOS_JOIN_TOKEN=\S+", a.run("raftchaos token create --join"))
+    b.run(f"{join_token} {peer} --join a.example:7480 &> peer.log &")
+    wait_for(b, "raftchaos status --wait")
+    a.run("touch /run/active", "raftchaos init --service shop < /dev/null")
+    dry_run = "raftchaos run chaos/experiments/*-slow.yaml --dry-run -o json | tr -d ' \\n'"
+    assert '"targets":["a"]' in a.run(dry_run)
+    a.run("rm /run/active")
+    b.run("touch /run/active")
+    wait_for(a, f"""{dry_run} | grep -F '"targets":["b"]'""")
