@@ -265,7 +265,7 @@ def audit_note(plan: ServicePlan, example: str = AUDIT_EXAMPLE) -> str | None:
 
 
 def restart_and_address_notes(plan: ServicePlan) -> list[str]:
-    """Return why dependencies get no restart or no new address, with one note for each reason."""
+    """Return why dependencies get no restart, new address or start during an outage, with one note for each reason."""
 
     def names_with(reason: LeftOut) -> list[str]:
         return [dependency.name for dependency in plan.dependencies if reason in left_out_events(plan, dependency)]
@@ -290,6 +290,17 @@ def restart_and_address_notes(plan: ServicePlan) -> list[str]:
             f"no new address for {', '.join(unnamed)}, because {plan.service.name} was not seen to look up a name. "
             f"If it did so at its start, add --force --dns-name {unnamed[0]} NAME"
         )
+    service = plan.service.name
+    allow = f"--allow {Consent.RESTART_SERVICE}"
+    start_obstacles = {
+        LeftOut.START_WITHOUT_CONSENT: f"that restarts {service}. To accept this, add --force {allow}",
+        LeftOut.START_WITHOUT_SUPERVISOR: (
+            f"{service} is no systemd unit. With a command in the peer's --plugins folder, add --force {allow} "
+            f"--restart-command {service} COMMAND"
+        ),
+        LeftOut.START_IN_CONTAINER: "a new container gets a new network, which would lack the fault",
+    }
+    notes += [f"no start during an outage, because {text}" for key, text in start_obstacles.items() if names_with(key)]
     return notes
 
 

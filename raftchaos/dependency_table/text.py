@@ -23,6 +23,8 @@ EVENT_LABELS: Final = {
     FaultKind.RESTART: "restart",
     FaultKind.FAILOVER: "failover",
     FaultKind.NEW_ADDRESS: "new address",
+    FaultKind.DNS_FAILURE: "DNS fails",
+    FaultKind.START_DURING_OUTAGE: "start during outage",
 }
 NO_EXPERIMENT: Final = "-"
 """The label of an event that `init` or the user has left out."""

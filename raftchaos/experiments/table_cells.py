@@ -31,6 +31,9 @@ class FaultKind(StrEnum):
     RESTART = "restart"
     FAILOVER = "failover"
     NEW_ADDRESS = "new-address"
+    DNS_FAILURE = "dns-failure"
+    """All lookups of the service fail. It has one such cell, at the first dependency whose name it looks up."""
+    START_DURING_OUTAGE = "start-during-outage"
 
 
 class CellPosition(ApiObject, frozen=True):

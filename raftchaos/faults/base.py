@@ -68,6 +68,8 @@ class NodeContext:
     """The destinations of the task's probes, by which a packet fault decides what it spares."""
     environment: str = ""
     """The environment of the task, or "" if it names none."""
+    restarted_services: frozenset[str] = frozenset()
+    """The services that the step restarts. Its other faults must also hold for their new processes."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,12 +25,16 @@ class Selection:
     external_host: str | None = None
     environment: str = ""
     """The environment of the task. The dependency is not looked for on nodes that are reserved for another."""
+    outlasts_restart: bool = False
+    """Whether the service is about to be restarted, and the very first packet of its new process must match."""
 
     @classmethod
     def of(cls, parameters: object, environment: str = "") -> Self | None:
         """Return the selection in a fault's parameters, or None if they have none."""
-        names = {name: getattr(parameters, name, None) for name in ("service", "dependency", "external_host")}
-        return cls(**names, environment=environment) if any(names.values()) else None
+        service = getattr(parameters, "service", None)
+        dependency = getattr(parameters, "dependency", None)
+        external_host = getattr(parameters, "external_host", None)
+        return cls(service, dependency, external_host, environment) if service or dependency or external_host else None
 
     @property
     def called(self) -> str | None:

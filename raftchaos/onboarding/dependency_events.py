@@ -32,6 +32,8 @@ _SHORT_OUTAGE_COUNT: Final = 3
 """Some defects show only if a connection is lost at a certain moment, or for the second time."""
 _FAILOVER_SECONDS: Final = 240
 """The upper limit of a step that ends once the service has recovered. It allows for a slow TCP keep-alive."""
+_START_OUTAGE_SECONDS: Final = 30
+"""The outage within which the service has to stop, to start again, and to call the dependency."""
 
 
 class Event(NamedTuple):
@@ -44,6 +46,10 @@ class Event(NamedTuple):
     """The side effects that the steps have, and that the user has accepted."""
     targets: Json | None = None
     """The fields that select the nodes or pods with the fault, unless those are the service's own."""
+    affects_all_calls: bool = False
+    """Whether the faults may also affect the other dependencies, so that no route has to keep working."""
+    interrupts_service: bool = False
+    """Whether the service cannot keep working, even if the dependency is optional."""
 
 
 def fault_step(name: str, fault_type: str, seconds: int, parameters: Json) -> Json:
@@ -54,6 +60,10 @@ def fault_step(name: str, fault_type: str, seconds: int, parameters: Json) -> Js
 def _calls(plan: ServicePlan, dependency: Dependency) -> Json:
     """Return the parameters with which a fault selects the service's calls to a dependency."""
     return {"service": plan.service.name, "dependency": dependency.name}
+
+
+def _outage_seconds(plan: ServicePlan) -> int:
+    return plan.outage_seconds or max(plan.step_seconds, OUTAGE_SECONDS)
 
 
 def _slow(plan: ServicePlan, dependency: Dependency) -> Event:
@@ -84,9 +94,8 @@ def _short_outage(plan: ServicePlan, dependency: Dependency) -> Event:
 def _long_outage(plan: ServicePlan, dependency: Dependency) -> Event:
     # Only resets show whether a pool reconnects, and only silence shows whether calls have a timeout.
     calls = _calls(plan, dependency)
-    outage_seconds = plan.outage_seconds or max(plan.step_seconds, OUTAGE_SECONDS)
     steps = [
-        fault_step("refuses connections", "packet_reject", outage_seconds, calls),
+        fault_step("refuses connections", "packet_reject", _outage_seconds(plan), calls),
         fault_step("does not answer", "partition", max(plan.step_seconds, _SILENCE_SECONDS), calls),
     ]
     return Event("is down", steps)
@@ -133,6 +142,35 @@ def _new_address(plan: ServicePlan, dependency: Dependency) -> Event | None:
     return Event("moves to a new address", [{**step, "until": "recovered"}])
 
 
+def _dns_failure(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    """Return a failure of all the service's lookups, once for a service. It lasts longer than most caches keep names.
+
+    A name may lead to others that discovery cannot see, as SRV records do. The lookups are refused, since a silent
+    server would only test the timeouts of the system's resolver.
+    """
+    if dependency != next((other for other in plan.dependencies if other.is_looked_up), None):
+        return None
+    parameters = {"service": plan.service.name, "mode": "refused"}
+    step = fault_step("DNS fails", "dns_failure", _outage_seconds(plan), parameters)
+    return Event("and all other names cannot be looked up", [step], affects_all_calls=True, interrupts_service=True)
+
+
+def _start_during_outage(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    """Return a restart of the service while the dependency refuses connections."""
+    if Consent.RESTART_SERVICE not in plan.consents or not plan.can_start_under_fault:
+        return None
+    restart: Json = {"service": plan.service.name}
+    if plan.restart_command:
+        restart["command"] = list(plan.restart_command)
+    faults = [
+        {"type": "packet_reject", "parameters": _calls(plan, dependency)},
+        {"type": "process_restart", "parameters": restart},
+    ]
+    seconds = max(plan.step_seconds, _START_OUTAGE_SECONDS)
+    step = {"name": "starts during an outage", "faults": faults, "durationSeconds": seconds}
+    return Event("is down while it starts", [step], [Consent.RESTART_SERVICE], interrupts_service=True)
+
+
 IDLE_LINK_EVENTS: Final = frozenset({FaultKind.SHORT_OUTAGE})
 """The events that show something without traffic. Some services exit when an idle connection is closed."""
 EVENT_BUILDERS: Final[Mapping[FaultKind, Callable[[ServicePlan, Dependency], Event | None]]] = {
@@ -143,4 +181,6 @@ EVENT_BUILDERS: Final[Mapping[FaultKind, Callable[[ServicePlan, Dependency], Eve
     FaultKind.RESTART: _restart,
     FaultKind.FAILOVER: _failover,
     FaultKind.NEW_ADDRESS: _new_address,
+    FaultKind.DNS_FAILURE: _dns_failure,
+    FaultKind.START_DURING_OUTAGE: _start_during_outage,
 }

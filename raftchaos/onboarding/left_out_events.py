@@ -21,6 +21,9 @@ class LeftOut(StrEnum):
     RESTART_OF_SYSTEM_PROGRAM = "restartOfSystemProgram"
     RESTART_WITHOUT_SUPERVISOR = "restartWithoutSupervisor"
     NEW_ADDRESS_WITHOUT_NAME = "newAddressWithoutName"
+    START_WITHOUT_CONSENT = "startWithoutConsent"
+    START_WITHOUT_SUPERVISOR = "startWithoutSupervisor"
+    START_IN_CONTAINER = "startInContainer"
 
 
 def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:
@@ -43,4 +46,14 @@ def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:
         reasons.add(LeftOut.RESTART_WITHOUT_CONSENT)
     if dependency.host_name is None:
         reasons.add(LeftOut.NEW_ADDRESS_WITHOUT_NAME)
+    if start_reason := _why_no_start_during_outage(plan):
+        reasons.add(start_reason)
     return reasons
+
+
+def _why_no_start_during_outage(plan: ServicePlan) -> LeftOut | None:
+    if not plan.can_restart_service:
+        return LeftOut.START_WITHOUT_SUPERVISOR
+    if not plan.can_start_under_fault:
+        return LeftOut.START_IN_CONTAINER
+    return None if Consent.RESTART_SERVICE in plan.consents else LeftOut.START_WITHOUT_CONSENT

@@ -45,6 +45,8 @@ _FILE_NUMBERS: Final = {
     FaultKind.RESTART: 5,
     FaultKind.FAILOVER: 6,
     FaultKind.NEW_ADDRESS: 7,
+    FaultKind.DNS_FAILURE: 8,
+    FaultKind.START_DURING_OUTAGE: 9,
 }
 """The numbers with which the files begin. They never change, so that `init --force` replaces the earlier files."""
 _INSTANCE_FILE_NUMBER: Final = 4
@@ -97,6 +99,7 @@ def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[D
                 kind=servers[0].kind if servers else None,
                 is_system_program=any(map(is_system_program, servers)),
                 host_name=min((host_name for link in links for host_name in link.host_names), default=None),
+                is_looked_up=any(link.host_names for link in links),
             )
         )
     return dependencies
@@ -123,8 +126,11 @@ def can_cut_off_instance(service: MappedService) -> bool:
 def _dependency_experiment(
     plan: ServicePlan, dependency: Dependency, fault: FaultKind, event: Event
 ) -> PlannedExperiment:
-    observed = {"service": plan.service.name, "dependency": dependency.name}
-    probes = _probes(plan, observed, must_keep_working=dependency.is_optional)
+    observed = {"service": plan.service.name}
+    if not event.affects_all_calls:
+        observed["dependency"] = dependency.name
+    must_keep_working = dependency.is_optional and not event.interrupts_service
+    probes = _probes(plan, observed, must_keep_working=must_keep_working)
     extra_fields: Json = {}
     if fault is FaultKind.DOWN and plan.has_application and not dependency.is_optional:
         probes.append(_hang_probe(plan))
@@ -132,7 +138,7 @@ def _dependency_experiment(
         extra_fields["assertions"] = [{"probe": _HANG_PROBE, "minSuccessRate": 1}]
     if event.consents:
         extra_fields["safety"] = {"allow": [consent.value for consent in event.consents]}
-    expectation = "keep working while" if dependency.is_optional else "recover if"
+    expectation = "keep working while" if must_keep_working else "recover if"
     spec = {
         "description": f"Does {plan.service.name} {expectation} {dependency.name} {event.situation}?",
         **_common_fields(plan, dependency.node, dependency.server_nodes),

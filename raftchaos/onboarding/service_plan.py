@@ -59,6 +59,8 @@ class Dependency(NamedTuple):
     """The command from the peer's plug-in folder that restarts it, if the user has given one."""
     host_name: str | None = None
     """The name by which the service finds it in DNS, if a lookup was seen or the user has given it."""
+    is_looked_up: bool = False
+    """Whether a lookup of its name was seen, so that the service does not only look it up at its start."""
     is_system_program: bool = False
     """Whether it belongs to the platform. A restart of Docker, for one, would take down every container."""
 
@@ -110,6 +112,11 @@ class ServicePlan(NamedTuple):
     def can_restart_service(self) -> bool:
         """Whether something is known to start the service again."""
         return bool(self.restart_command) or self.service.kind is not ServiceKind.PROGRAM
+
+    @property
+    def can_start_under_fault(self) -> bool:
+        """Whether a fault can outlast the service's restart. A new container has a new network, without the fault."""
+        return self.can_restart_service and not self.service.kind.is_containerized
 
     def lacks_traffic(self, dependency: Dependency) -> bool:
         """Return whether a link will be idle during the experiments. An audit gives work to a service without any."""

@@ -83,8 +83,50 @@ def resume_work(names: str) -> str:
 def leave_old_connections(names: str) -> str:
     """Return the fix for a client that stays with a server which is gone, or is no longer the primary."""
     return (
-        f"Give calls to {names} a timeout, and idle connections a heartbeat or a TCP keep-alive of about 30 s. Discard "
-        "a connection after a timeout or a read-only error, and look up the address again."
+        f"Give idle connections to {names} a heartbeat or a TCP keep-alive of about 30 s, and calls a timeout that the "
+        "client enforces, such as libpq's `tcp_user_timeout`. Discard a connection after a timeout or a read-only "
+        "error, and look up the address again."
+    )
+
+
+def limit_unacknowledged_data(names: str) -> str:
+    """Return the fix for a client that waits for a server which has not even acknowledged its call."""
+    return (
+        f"Give calls to {names} a timeout that the client enforces, or set TCP_USER_TIMEOUT on its sockets, and then "
+        "connect again. For PostgreSQL's libpq, add `tcp_user_timeout=10000`. A keep-alive does not help while a call "
+        "is unacknowledged, nor does a limit of the server, such as `statement_timeout`."
+    )
+
+
+def end_retry_storm(names: str) -> str:
+    """Return the fix for a service whose retries outlast the fault that has caused them."""
+    return (
+        f"Its retries probably keep {names} overloaded. Give them a budget, such as one retry for every ten successful "
+        "calls, and fail at once when that is spent."
+    )
+
+
+def forget_failed_lookups() -> str:
+    """Return the fix for a service that keeps failing after DNS is back."""
+    return (
+        "Look up a name again after its lookup has failed. Cache neither the failure, nor a fallback that was chosen "
+        "because of it: only an answer says that a name does not exist."
+    )
+
+
+def keep_starting(names: str) -> str:
+    """Return the fix for a service that exits at its start, and whose supervisor gives up."""
+    return (
+        f"Let the service retry at its start until {names} answers, or let its supervisor restart it without a limit. "
+        "In systemd, that is `Restart=always` with `RestartSec=3`: by default, it gives up after five starts in 10 s."
+    )
+
+
+def finish_start(names: str) -> str:
+    """Return the fix for a service that goes on without what it could not set up at its start."""
+    return (
+        f"Do not go on without {names} after a failure at the start. Retry what the service sets up there until it "
+        "succeeds, or exit, so that a supervisor starts the service again."
     )
 
 

@@ -211,6 +211,8 @@ class FaultType(Struct, frozen=True, kw_only=True):
     """Whether the fault refuses new connections, so that another fault of the step may find none to end."""
     counts_open_connections: bool = False
     """Whether the fault counts every open connection as affected, so that no effect means that there was none."""
+    breaks_lookups: bool = False
+    """Whether the fault makes lookups of names fail, so that no effect means that there was no lookup."""
     consumed_resource: Resource = "other"
     """The resource whose amounts the counters `requested` and `reached` give."""
     competes_for_resource: bool = False

@@ -156,7 +156,7 @@ class NoOpenConnection(BaseReason, frozen=True):
     step: str
 
 
-ClientHabit = Literal["encrypts", "onlyListens", "onlyReads"]
+ClientHabit = Literal["encrypts", "onlyListens", "onlyReads", "looksUpNothing"]
 
 
 class ErrorsDoNotApply(BaseReason, frozen=True):

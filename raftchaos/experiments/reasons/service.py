@@ -79,6 +79,8 @@ class ServiceCause(StrEnum):
     """A kind of message has not come back, but it was irregular, or there may be no work to do."""
     PRODUCER_MAY_HAVE_PAUSED = "producerMayHavePaused"
     """A kind of message has not come back, but the service is connected, and the fault was long."""
+    START_MISSED_FAULT = "startMissedFault"
+    """The step has restarted the service, but the new process was not seen to meet the step's other faults."""
     PROCESS_MISSING = "processMissing"
     """The process `subject` has ended and was not replaced, but it may have been meant to end."""
     SERVER_SLOW = "serverSlow"
@@ -95,6 +97,18 @@ class ServiceCause(StrEnum):
     """Most requests of every route failed before the first fault: `count` of `total`."""
     STILL_BROKEN = "stillBroken"
     """An earlier task has left the service without `subject`, and that was not back before the first fault."""
+
+
+class Suspect(StrEnum):
+    """The likeliest reason why a service has not recovered. It decides the advice, and never the result."""
+
+    RETRY_STORM = "retryStorm"
+    """For each request, the dependency gets `call_factor` times as many messages as before."""
+    UNACKNOWLEDGED_DATA = "unacknowledged"
+    """A dead connection holds data that was sent. TCP sends no keep-alive probes on such a connection."""
+    FAILED_LOOKUP = "failedLookup"
+    FAILED_START = "failedStart"
+    """The service was started while it could not reach the dependency."""
 
 
 class ServiceFinding(BaseReason, frozen=True):
@@ -122,3 +136,5 @@ class ServiceFinding(BaseReason, frozen=True):
     """Whether the service also uses the dependency outside of requests. Jobs may have been lost there unseen."""
     only_listens: bool = False
     """Whether the service only received from the dependency before the faults, as a subscriber does."""
+    suspect: Suspect | None = None
+    call_factor: int = 0

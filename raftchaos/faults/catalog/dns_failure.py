@@ -8,7 +8,8 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from raftchaos.common.schema.base import ONE_OR_MORE, Constraint
-from raftchaos.common.schema.values import PositivePercent
+from raftchaos.common.schema.values import PositivePercent, ServiceName
+from raftchaos.common.schema.violations import FieldConflict, Violation
 from raftchaos.faults.parameters.host_fault_type import HostFaultType
 from raftchaos.faults.parameters.network_parameters import MAX_DNS_NAME_LENGTH, Hosts, NamespaceParameters, is_dns_name
 
@@ -21,9 +22,14 @@ _Name = Annotated[
 class DnsFailureParameters(NamespaceParameters):
     """Makes name servers silent or unreachable. Names that are cached or listed in /etc/hosts still resolve."""
 
+    service: Annotated[
+        ServiceName | None,
+        "The service whose lookups fail, as `raftchaos discover` names it; if omitted, those of every program. Lookups "
+        "that it passes to nscd or systemd-resolved through a Unix socket are not affected.",
+    ] = None
     mode: Annotated[
         Literal["timeout", "refused"],
-        "How lookups fail. timeout (the default): responses are dropped; refused: the server's port appears closed, "
+        "How lookups fail. timeout (the default): no response arrives; refused: the server's port appears closed, "
         "so lookups fail immediately.",
     ] = "timeout"
     names: Annotated[
@@ -48,6 +54,11 @@ class DnsFailureParameters(NamespaceParameters):
         """Return a copy with these addresses as its `servers`."""
         return replace(self, servers=addresses)
 
+    def validate(self) -> Violation | None:
+        if self.service is not None and (self.servers or self.namespace):
+            return FieldConflict("neither servers nor namespace together with service")
+        return super().validate()
+
 
 FAULT = HostFaultType(
     type="dns_failure",
@@ -62,4 +73,5 @@ FAULT = HostFaultType(
     example={"mode": "timeout"},
     affects_calls_unevenly=False,
     stays_in_pods=True,
+    breaks_lookups=True,
 )

@@ -30,7 +30,8 @@ class ProcessRestartParameters(ProcessSelection):
     The step lasts until the dependency listens again. If it does not, the task is inconclusive.
 
     The same holds for `service`. If that has no process, its unit is started if it has failed, or the command is run,
-    on the nodes that `targetNodes` names.
+    on the nodes that `targetNodes` names. Packet faults on it in the same step begin first, and hold for its new
+    process too. For that, it needs a user of its own, in the network of its host.
     """
 
     supports_pods = False

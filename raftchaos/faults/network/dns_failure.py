@@ -15,6 +15,8 @@ from raftchaos.faults.network import self_isolation_check
 from raftchaos.faults.network.nft_fault import NftFault
 from raftchaos.faults.rules import payload_match
 from raftchaos.faults.rules.ruleset import PacketAction, PacketMatch, drop_action, reject_action
+from raftchaos.faults.selection.wording import describe_client
+from raftchaos.faults.traffic import Selection, Traffic
 
 DNS_PORTS: Final = ((53, 53), (853, 853))
 """The port ranges, as (first, last), of DNS (RFC 1035) and DNS over TLS (RFC 7858)."""
@@ -28,12 +30,13 @@ class DnsFailure(NftFault[DnsFailureParameters]):
     """
 
     def packet_match(self, parameters: DnsFailureParameters, interface: str | None) -> PacketMatch:
-        """Match incoming responses if the mode is `timeout`, and outgoing queries otherwise.
+        """Match either the incoming responses or the outgoing queries.
 
         To cause a timeout, the fault drops responses rather than queries. If a query were dropped locally, its sender
-        would notice at once and would give up without waiting.
+        would notice at once and would give up without waiting. Only a query shows which program it belongs to, so those
+        of a single service are led astray instead.
         """
-        is_timeout = parameters.mode == "timeout"
+        drops_responses = parameters.mode == "timeout" and parameters.service is None
         questions = []
         for name in parameters.names or ():
             conditions = payload_match.dns_question(name)
@@ -41,8 +44,8 @@ class DnsFailure(NftFault[DnsFailureParameters]):
         return PacketMatch(
             interface,
             ports=DNS_PORTS,
-            incoming=is_timeout,
-            outgoing=not is_timeout,
+            incoming=drops_responses,
+            outgoing=not drops_responses,
             loopback=True,
             payloads=tuple(questions),
         )
@@ -54,6 +57,10 @@ class DnsFailure(NftFault[DnsFailureParameters]):
             if parameters.mode == "timeout"
             else reject_action("closed", parameters.percent)
         )
+
+    def describe_selected(self, selection: Selection, traffic: Traffic) -> str:
+        """Return a phrase for the lookups of the selected service."""
+        return f"the lookups of {describe_client(selection, traffic.client)}"
 
     def check_self_isolation(
         self,

@@ -168,6 +168,10 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         """Return what to follow, and the part of a target's resolved traffic to affect. The call may block."""
         return selection, traffic
 
+    def describe_selected(self, selection: Selection, traffic: Traffic) -> str:
+        """Return a phrase for the packets that the fault affects among the resolved traffic."""
+        return describe_traffic(selection, traffic)
+
     def extra_rules(self, rule_spec: ruleset.RuleSpec) -> str:
         """Return a script of further rules, which are installed in the same transaction."""
         return ""
@@ -239,6 +243,7 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         traffic_by_target: dict[str, Traffic] = {}
         allows_self_harm = SELF_HARM in node.disabled_safeguards
         if selection := Selection.of(parameters, node.environment):
+            selection = replace(selection, outlasts_restart=selection.service in node.restarted_services)
             for traffic in self._host.services.resolve(selection, node.pods):
                 owner = traffic.client.owner or traffic.client.spared
                 capabilities.require(selection_rules.requirements(owner), "select the packets of single programs")
@@ -268,7 +273,7 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         selection = Selection.of(parameters)
         if selection is None:
             return None
-        return f"affects {describe_traffic(*self._resolved_traffic[_traffic_key(target, selection)])}"
+        return f"affects {self.describe_selected(*self._resolved_traffic[_traffic_key(target, selection)])}"
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
         """Register the injection and return the steps that delete its rules."""

@@ -419,6 +419,8 @@ def _matching_rules(builder: NftScriptBuilder, packet_match: PacketMatch, direct
             conditions.append(f"th {port_field} {_ports_expression(builder, name, ports)}")
     if (traffic := packet_match.traffic) is not None:
         find_selected = selection_rules.outgoing_conditions if is_outgoing else selection_rules.incoming_conditions
+        if is_outgoing and packet_match.loopback:
+            find_selected = selection_rules.sent_conditions
         has_relayed = is_outgoing and packet_match.includes_relayed
         relayed = selection_rules.relayed_conditions(builder, traffic) if has_relayed else []
         return [

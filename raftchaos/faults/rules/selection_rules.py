@@ -37,6 +37,12 @@ def outgoing_conditions(builder: NftScriptBuilder, traffic: Traffic) -> list[str
     return _conditions(builder, traffic, is_outgoing=True)
 
 
+def sent_conditions(builder: NftScriptBuilder, traffic: Traffic) -> list[str]:
+    """Return the conditions for all that the client's open sockets send, even on loopback, where resolvers listen."""
+    _add_changing_sets(builder, traffic)
+    return sender_conditions(builder, traffic.client.owner)
+
+
 def incoming_conditions(builder: NftScriptBuilder, traffic: Traffic) -> list[str]:
     """Return the conditions for the packets that the client receives. They need `record_connections`."""
     return _conditions(builder, traffic, is_outgoing=False)

@@ -206,7 +206,7 @@ async def inject_all(
     wait_for_limit: Callable[[], Awaitable[None]],
     time_factor: float,
 ) -> str | None:
-    """Inject concurrently, and return a description of the failure, or None if all are active.
+    """Inject the faults, and return a description of the failure, or None if all are active.
 
     The injections are cancelled when `wait_for_limit` returns or as soon as `permit` raises `Refused`, so an emergency
     stop does not wait for a fault that hangs. The result is `NOT_ACTIVE_IN_TIME` after the limit, and also if the only
@@ -214,7 +214,7 @@ async def inject_all(
     """
     cancelling = threading.Event()
     with COMMAND_LIMIT.set(CommandLimit(time_factor, cancelling.is_set)):
-        all_injected = asyncio.gather(*(each.inject(lease_end) for each in injections), return_exceptions=True)
+        all_injected = asyncio.ensure_future(inject_in_order(injections, lease_end))
     refusal_task = asyncio.ensure_future(_wait_until_forbidden(permit))
     futures: list[asyncio.Future[Any]] = [all_injected, refusal_task, asyncio.ensure_future(wait_for_limit())]
     try:
@@ -234,6 +234,21 @@ async def inject_all(
             future.cancel()
         await asyncio.gather(*futures, return_exceptions=True)
         cancelling.clear()  # A background task that an injection has started keeps the limit.
+
+
+async def inject_in_order(injections: Sequence[Injection], lease_end: float) -> list[BaseException | None]:
+    """Inject the faults that last, and then the one-shot faults, which are meant to happen under those.
+
+    Returns the error of each injection, or None. After an error, no one-shot fault is injected: it cannot be undone.
+    """
+    errors: dict[int, BaseException | None] = {}
+    for is_one_shot in (False, True):
+        group = [injection for injection in injections if (injection.fault.kind == "oneShot") is is_one_shot]
+        results = await asyncio.gather(*(injection.inject(lease_end) for injection in group), return_exceptions=True)
+        errors.update(zip(map(id, group), results, strict=True))
+        if any(error is not None for error in results):
+            break
+    return [errors.get(id(injection)) for injection in injections]
 
 
 def _is_from_slow_program(error: BaseException) -> bool:

@@ -90,6 +90,7 @@ class TargetResolver:
             protected_namespaces=step.impersonation.protected_namespaces if step.impersonation else (),
             verdict_traffic=step.verdict_traffic,
             environment=step.environment,
+            restarted_services=step.restarted_services,
         )
 
         def resolve_all() -> list[tuple[str, ...]]:

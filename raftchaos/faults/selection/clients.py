@@ -30,10 +30,9 @@ def exclusive_owner(
     shares_cgroup = any(_is_within(path, service.cgroups) for neighbor in neighbors for path in neighbor.cgroups)
     if cgroups and all(cgroups) and not shares_cgroup:
         return SocketOwner(cgroups=tuple(filter(None, cgroups)))
-    user_ids = set(service.user_ids)
-    same_user = sorted({neighbor.name for neighbor in neighbors if user_ids.intersection(neighbor.user_ids)})
+    same_user = _with_same_user(service, neighbors)
     if not same_user:
-        return SocketOwner(uids=tuple(sorted(user_ids)))
+        return exclusive_users(service, neighbors)
     if shares_cgroup:
         cgroup_problem = "no cgroup of its own"
         remedy = "run it as its own user, systemd unit or container"
@@ -46,6 +45,25 @@ def exclusive_owner(
         f"and {cgroup_problem}",
         hint=f"{remedy}, or write a fault without `service`, which affects every program",
     )
+
+
+def exclusive_users(service: LocalService, neighbors: Sequence[LocalService]) -> SocketOwner:
+    """Return the users that only the service runs as. Unlike its cgroup, which systemd creates anew, they outlast it.
+
+    Raises:
+        Refused: A neighbor has one of those users.
+    """
+    if same_user := _with_same_user(service, neighbors):
+        raise Refused(
+            f"the new process of {service.name} could not be told apart from {join_names(same_user, 3)} in time: "
+            "it has the same user",
+            hint="run it as its own user (`User=` in a systemd unit)",
+        )
+    return SocketOwner(uids=tuple(sorted(set(service.user_ids))))
+
+
+def _with_same_user(service: LocalService, neighbors: Sequence[LocalService]) -> list[str]:
+    return sorted({neighbor.name for neighbor in neighbors if set(service.user_ids).intersection(neighbor.user_ids)})
 
 
 def _outermost(paths: Sequence[str]) -> list[str]:

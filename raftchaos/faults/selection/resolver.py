@@ -27,7 +27,7 @@ from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.parameters.network_parameters import Namespace
 from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, ServiceKind
 from raftchaos.faults.selection import destinations, host_resolver, target_resolver
-from raftchaos.faults.selection.clients import exclusive_owner
+from raftchaos.faults.selection.clients import exclusive_owner, exclusive_users
 from raftchaos.faults.selection.follower import ChangeHandler, Follower, FoundDestinations, is_running
 from raftchaos.faults.selection.lookup import DependencyQuery, OtherNodes, find_instances, unknown_name
 from raftchaos.faults.spec.resolved import Pod
@@ -99,7 +99,8 @@ class ServiceResolver:
         """Start to follow one result of `resolve`, and call `on_change` whenever its rules need other elements."""
         namespace = traffic.client.namespace
         # A pod keeps its namespace while its containers restart, and its deletion is noticed elsewhere.
-        follows_client = selection.service is not None and not namespace.pod
+        # A user remains that of a restarted service, however long the service has no process.
+        follows_client = selection.service is not None and not (namespace.pod or selection.outlasts_restart)
         return Follower(
             traffic,
             on_change,
@@ -143,6 +144,8 @@ class ServiceResolver:
 
 
 def _find_clients(selection: Selection, pods: Sequence[Pod], inventory: NodeInventory) -> list[Client]:
+    if pods and selection.outlasts_restart:
+        raise _new_network(str(selection.service))
     if pods:  # The lookup of the pods has already narrowed them to those of the service.
         return [Client(namespace) for namespace in target_resolver.resolve_namespaces(None, pods)]
     if selection.service is None:
@@ -176,10 +179,21 @@ def _service_client(
         )
     client = Client(namespace, pids=frozenset(service.pids), name=service.name)
     neighbors = _neighbors(service, inventory)
+    if selection.outlasts_restart and not namespace.is_own:
+        raise _new_network(service.name)
     if not neighbors and not namespace.is_own:
         return client
     listeners = frozenset() if selection.called else destinations.listening_endpoints(service, inventory)
+    if selection.outlasts_restart:
+        return replace(client, owner=exclusive_users(service, neighbors), listeners=listeners)
     return replace(client, owner=exclusive_owner(service, neighbors, _find_cgroup), listeners=listeners)
+
+
+def _new_network(name: str) -> Refused:
+    return Refused(
+        f"{name} has a network of its own, which its restart may replace, so it could start before the fault holds",
+        hint="only a service in the network of its host can be restarted under a packet fault",
+    )
 
 
 def _neighbors(service: LocalService, inventory: NodeInventory) -> list[LocalService]:

@@ -11,14 +11,15 @@ from raftchaos.faults.traffic import Client, Selection, Traffic
 
 def describe_traffic(selection: Selection, traffic: Traffic) -> str:
     """Return a phrase such as "the calls of shop (user 1000) to 10.0.0.7:6379"."""
-    client = _describe_client(selection, traffic.client)
+    client = describe_client(selection, traffic.client)
     if traffic.destinations is None:
         return f"all traffic of {client}"
     addresses = sorted(str(TcpAddress(str(address), port)) for address, port in traffic.destinations)
     return f"the calls of {client} to {join_names(addresses, 3)}"
 
 
-def _describe_client(selection: Selection, client: Client) -> str:
+def describe_client(selection: Selection, client: Client) -> str:
+    """Return a phrase such as "shop (user 1000)"."""
     if client.namespace.pod:
         return f"the pod {client.namespace.pod}"
     if selection.service is None:

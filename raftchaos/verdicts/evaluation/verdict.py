@@ -376,7 +376,11 @@ def inapplicable_steps(progress: Progress, finding: ServiceFinding | None) -> di
         fault, *other_faults = step.faults
         effects = [run.effects[0] for run in progress.counted_runs if run.id.step == index and run.effects]
         coverages = [Coverage.from_effect(effect) for effect in effects]
-        if other_faults or not (fault.is_redirected and coverages) or any(each.affected for each in coverages):
+        if other_faults or not coverages or any(each.affected for each in coverages):
+            continue
+        if traits_of(fault.type).breaks_lookups and finding.result is not ServiceResult.UNKNOWN:
+            inapplicable[index] = ErrorsDoNotApply(fault.type, step.name, "looksUpNothing")
+        if not fault.is_redirected:
             continue
         causes = {miss.cause for coverage in coverages for miss in coverage.could_not_be_affected}
         has_calls = any(each.not_matched for each in coverages)

@@ -660,6 +660,7 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:  #
                 "encrypts": "encrypts its calls",
                 "onlyListens": "only listens to the dependency",
                 "onlyReads": "wrote nothing on its old connections meanwhile",
+                "looksUpNothing": "sent no query to a name server meanwhile",
             }[habit]
             return f"{fault} of the step {_quoted(step)} does not apply, because the service {behavior}"
         case execution.DependencyStayedDown(dependency, step):

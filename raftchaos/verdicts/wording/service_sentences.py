@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, assert_never
 
 from raftchaos.experiments.probe_summaries import RequestCounts
-from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, Suspect
 from raftchaos.reports import fixes
 from raftchaos.reports.text import count_of
 
@@ -18,6 +18,8 @@ def describe_finding(finding: ServiceFinding) -> str:
     clause = _evidence(finding)
     if finding.step is not None:
         clause = f"at the step '{_printable(finding.step)}', {clause}"
+    if finding.suspect is Suspect.RETRY_STORM:
+        clause += f"; for each request, the service sent about {finding.call_factor} times as many messages as before"
     if finding.restarts and finding.cause is not ServiceCause.RESTARTED:
         clause += f"; the service was restarted {_times(finding.restarts)}"
     return clause
@@ -86,6 +88,8 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             return f"there were few or no more {subject} for {duration}, but there may have been no work"
         case ServiceCause.PRODUCER_MAY_HAVE_PAUSED:
             return f"there were no more {subject} for {duration}, but their producer may have paused during the fault"
+        case ServiceCause.START_MISSED_FAULT:
+            return f"the service was not seen to start again and call {dependency} before the fault ended"
         case ServiceCause.PROCESS_MISSING:
             return f"{_exit(finding)} and was not replaced, which may have been intended"
         case ServiceCause.SERVER_SLOW:
@@ -109,6 +113,8 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
 def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - one case for each cause
     """Return what to do about a finding in full sentences, or None if it calls for nothing."""
     dependency = finding.dependency or "each dependency"
+    if finding.suspect is not None:
+        return _advise_on_suspect(finding.suspect, finding.cause, dependency)
     match finding.cause:
         case ServiceCause.REQUESTS_WELL | ServiceCause.WORK_RESUMED:
             return None
@@ -151,6 +157,8 @@ def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - on
             return fixes.discard_read_only_connections(dependency)
         case ServiceCause.NO_TRAFFIC | ServiceCause.TOO_FEW_REQUESTS:
             return f"Run the experiment while the service is in use, or probe a page that calls {dependency}."
+        case ServiceCause.START_MISSED_FAULT:
+            return "Raise the step's `durationSeconds` above the time that the service takes to stop and to start."
         case ServiceCause.FAULT_NOT_MET:
             return f"These requests are cached, or do not need {dependency}. Probe a page that calls it every time."
         case ServiceCause.ANSWERS_UNREADABLE:
@@ -163,6 +171,22 @@ def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - on
             return "Repair or restart the service."
         case _:
             assert_never(finding.cause)
+
+
+def _advise_on_suspect(suspect: Suspect, cause: ServiceCause, dependency: str) -> str:
+    match suspect:
+        case Suspect.RETRY_STORM:
+            return fixes.end_retry_storm(dependency)
+        case Suspect.UNACKNOWLEDGED_DATA:
+            return fixes.limit_unacknowledged_data(dependency)
+        case Suspect.FAILED_LOOKUP:
+            return fixes.forget_failed_lookups()
+        case Suspect.FAILED_START if cause is ServiceCause.EXITED:
+            return fixes.keep_starting(dependency)
+        case Suspect.FAILED_START:
+            return fixes.finish_start(dependency)
+        case _:
+            assert_never(suspect)
 
 
 def _exit_advice(finding: ServiceFinding, dependency: str) -> str:

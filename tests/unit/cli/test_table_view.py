@@ -31,11 +31,21 @@ def failed_row(dependency: str, outcome: CellOutcome, restarts: int = 0) -> list
 @pytest.mark.parametrize("dependency", ["db", "a-database-with-a-long-name.eu-west-1.example:5432"])
 @pytest.mark.parametrize("outcome", CellOutcome)
 def test_seven_columns_fit_and_no_name_is_split(dependency: str, outcome: CellOutcome) -> None:
-    lines = table_lines(build_table(failed_row(dependency, outcome, restarts=1)), MAX_WIDTH)
+    lines = table_lines(build_table(failed_row(dependency, outcome, restarts=1)[:7]), MAX_WIDTH)
     assert lines is not None
     assert max(map(len, lines)) <= MAX_WIDTH
     assert lines[0].plain.startswith(" dependency  ")
     assert any(f"worker → {dependency}" in line for line in lines)
+
+
+def test_all_events_are_split_into_two_tables(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", str(MAX_WIDTH))
+    render(*suite_run_parts(view_of(failed_row("db", CellOutcome.DEGRADED))))
+    first, second = (line for line in capsys.readouterr().out.splitlines() if line.startswith(" dependency  "))
+    assert "slow" in first
+    assert "DNS fails" in second
 
 
 def test_labels_are_wrapped_only_if_necessary() -> None:

@@ -7,7 +7,7 @@ The judgment has three steps:
    before that, so earlier recoveries need no second look.
 3. What happened *under the faults* decides between survived, degraded and resumed. A crash that cuts off clients, a
    hang, and bad answers that had to stay good are failures at once. Those of a route that does not call the
-   dependency always have to.
+   dependency always have to. Once a step has restarted the service, only its recovery counts.
 
 The function reads no clock: the present is the end of the last record. So a new leader, or a test with a recording,
 reaches the same judgment.
@@ -28,7 +28,7 @@ from raftchaos.common.text import clip
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceCause, ServiceFinding, ServiceResult
 from raftchaos.probes.results.service_activity import LinkRole
-from raftchaos.verdicts.evaluation.service import answers, processes, work
+from raftchaos.verdicts.evaluation.service import answers, processes, suspects, work
 from raftchaos.verdicts.evaluation.service.baseline import (
     Baseline,
     learn_baseline,
@@ -128,7 +128,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
         return Judgment(finding, finding if reason_to_wait else None)
 
     steps = [fault for fault in faults if fault.kind is not PeriodKind.SWITCH]
-    restarts = processes.count_restarts(between(seconds, first_fault_ms - SECOND_MS))
+    restarts = processes.count_restarts(_before_restart(between(seconds, first_fault_ms - SECOND_MS), steps))
     has_unchecked_work = baseline.work.has_work and any(
         second.activity.background_calls or not baseline.calling_routes for second in baseline.seconds
     )
@@ -145,7 +145,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     recovery = _judge_recovery(seconds, baseline, latest, expectations)
     objection = None if recovery.objection is None else to_finding(recovery.objection, latest.step)
     exposed = _exposed_seconds(seconds, faults)
-    failure_evidence = _find_failure(exposed, steps, baseline, expectations)
+    failure_evidence = _find_failure(_before_restart(exposed, steps), steps, baseline, expectations)
     failure = None
     if failure_evidence is not None:
         failure = to_finding(failure_evidence, _step_at(steps, failure_evidence.at_ms), is_failure=True)
@@ -153,12 +153,16 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     if proof := _find_missed_limit(seconds, baseline, steps, latest, expectations, recovery):
         evidence, fault = proof
         finding = to_finding(evidence, fault.step, is_failure=True)
+        until_limit = between(seconds, 0, fault.end_ms + (0 if fault.is_until_recovered else expectations.recovery_ms))
+        finding = suspects.with_suspect(finding, until_limit, baseline.seconds, fault)
         if objection is not None and fault is latest:
             objection = finding
     elif failure is not None:
         finding = failure
     elif objection is not None:
         finding = objection
+    elif expectations.dependency is not None and any(_has_start_missed_fault(seconds, fault) for fault in steps):
+        finding = to_finding(Evidence(ServiceCause.START_MISSED_FAULT), None)
     else:
         finding = to_finding(_describe_exposure(seconds, exposed, steps, baseline, expectations), None)
     failed_at_ms = 0 if failure_evidence is None else failure_evidence.at_ms
@@ -264,7 +268,9 @@ def _judge_recovery(
         if errors.damage or (errors.objection and not answers_part.objection):
             answers_part = errors
     parts = [
-        processes.judge_recovery(seconds, baseline.processes, fault.onset_ms - SECOND_MS),
+        processes.judge_recovery(
+            seconds, baseline.processes, fault.onset_ms - SECOND_MS, was_restarted=fault.restarts_service
+        ),
         answers_part,
         work.judge_recovery(
             seconds,
@@ -396,6 +402,12 @@ def _exposed_seconds(seconds: Sequence[Second], faults: Sequence[FaultPeriod]) -
     return between(seconds, start_ms - SECOND_MS // 2, faults[-1].start_ms if ends_with_switch else MAX_INT64)
 
 
+def _before_restart(seconds: Sequence[Second], steps: Sequence[FaultPeriod]) -> Sequence[Second]:
+    """Return the records up to the first step that restarts the service, whose harm is not the service's doing."""
+    restart_ms = min((fault.onset_ms for fault in steps if fault.restarts_service), default=MAX_INT64)
+    return between(seconds, 0, restart_ms - SECOND_MS)
+
+
 def _step_at(steps: Sequence[FaultPeriod], at_ms: int) -> str | None:
     return next((fault.step for fault in reversed(steps) if fault.onset_ms <= at_ms), steps[0].step)
 
@@ -442,7 +454,7 @@ def _describe_exposure(
     avoidance = (
         Evidence(ServiceCause.DEPENDENCY_AVOIDED) if _avoids_dependency(seconds, baseline, expectations) else None
     )
-    exit_ = processes.find_exit(exposed, baseline.processes)
+    exit_ = processes.find_exit(_before_restart(exposed, steps), baseline.processes)
     if harm := exit_ or avoidance or answers.find_bad_answers(exposed, baseline.routes):
         return harm
     if not is_observed(seconds, steps[0].start_ms, exposed[-1].end_ms, completely=False):
@@ -477,6 +489,13 @@ def _describe_exposure(
         route, _ = requests.most_common(1)[0]
         return Evidence(ServiceCause.FAULT_NOT_MET, route, total=requests.total())
     return Evidence(ServiceCause.ANSWERS_UNREADABLE if has_worked and has_other_clients else ServiceCause.NO_TRAFFIC)
+
+
+def _has_start_missed_fault(seconds: Sequence[Second], fault: FaultPeriod) -> bool:
+    """Return whether a step was to restart the service under its other faults, but may have ended too early."""
+    if not (fault.restarts_service and fault.kind is PeriodKind.TEMPORARY):
+        return False
+    return not processes.has_started_under_fault(between(seconds, fault.onset_ms - SECOND_MS, fault.end_ms))
 
 
 def _has_unreadable_clients(seconds: Sequence[Second]) -> bool:

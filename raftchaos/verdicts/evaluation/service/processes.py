@@ -24,6 +24,8 @@ _CUT_OFF_BEFORE_MS: Final = 2000
 _CUT_OFF_AFTER_MS: Final = 10_000
 _MIN_ABSENCE_MS: Final = 10_000
 """For how long processes must have been missing, so that a restart at that very moment is not taken for a death."""
+_FAILED_START_SECONDS: Final = 10
+"""A service that has no lasting process for this long after its restart has tried to start, and failed."""
 
 
 class ProcessBaseline(NamedTuple):
@@ -103,12 +105,29 @@ def _cut_off_clients(second: Second) -> int:
     return refused + sum(route.cut_off for route in second.activity.routes)
 
 
-def judge_recovery(seconds: Sequence[Second], usual: ProcessBaseline, start_ms: int) -> Recovery:
+def has_started_under_fault(under_fault: Sequence[Second]) -> bool:
+    """Return whether a service that a step has restarted has met the step's other faults in these seconds.
+
+    It has if its new process made calls. One that exits at once may go unseen, but then none of them lasts.
+    """
+    stop_ms = next((at_ms for at_ms, event in _lasting_exits(under_fault) if event.is_main), None)
+    after_stop = () if stop_ms is None else between(under_fault, stop_ms)
+    has_called = any(second.link().attempts for second in after_stop)
+    latest = after_stop[-_FAILED_START_SECONDS:]
+    is_failing = len(latest) == _FAILED_START_SECONDS and not any(
+        second.activity.lasting_processes for second in latest
+    )
+    return has_called or is_failing
+
+
+def judge_recovery(
+    seconds: Sequence[Second], usual: ProcessBaseline, start_ms: int, *, was_restarted: bool = False
+) -> Recovery:
     """Return whether the service has its processes again after the fault that began at `start_ms`."""
     since_fault = between(seconds, start_ms)
     exits = [event for _, event in _unusual_exits(since_fault, usual)]
-    # A pool may shrink on its own, so without an unusual exit, one process is enough.
-    needed = usual.lasting if exits else min(usual.lasting, 1)
+    # A pool may shrink on its own, and may start small, so without an unusual exit, one process is enough.
+    needed = usual.lasting if exits and not was_restarted else min(usual.lasting, 1)
     if seconds[-1].activity.lasting_processes >= needed:
         times_without_ms = (second.end_ms for second in since_fault if second.activity.processes < needed)
         return Recovery(well_since_ms=max(times_without_ms, default=0))

@@ -60,6 +60,9 @@ class FaultPeriod(NamedTuple):
     kind: PeriodKind = PeriodKind.TEMPORARY
     lead_ms: int = 0
     """For how long a slow activation may have acted before `start_ms`. That time is no baseline, and proves no pass."""
+    restarts_service: bool = False
+    """Whether the step restarts the service itself. Its exits and its bad answers then count only if they last."""
+    breaks_lookups: bool = False
 
     @property
     def onset_ms(self) -> int:

@@ -22,6 +22,7 @@ from raftchaos.experiments.reasons.observations import (
 )
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
 from raftchaos.experiments.statuses import CoordinationMode
+from raftchaos.faults.spec.registry import traits_of
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.measurements.probe_failures import ProbeFailure, ServiceNotObservable
@@ -265,7 +266,7 @@ class ServiceSeries(ProbeSeries):
             if last_run.survival is Survival.SURVIVED:
                 limit_ms = MAX_INT64  # The run may drain beyond the limit, and what fails then is due to its end.
             expectations = expectations._replace(until_recovered_ms=limit_ms)
-        return _fault_periods(task, runs), expectations
+        return _fault_periods(task, runs, self.probe.watched_service), expectations
 
 
 def _began_ms(run: Run) -> int:
@@ -273,7 +274,7 @@ def _began_ms(run: Run) -> int:
     return run.active_ms or (run.granted_ms if run.reason in run_reasons.LATE and not run.id.is_redirect else 0)
 
 
-def _fault_periods(task: Task, all_runs: Sequence[Run]) -> list[FaultPeriod]:
+def _fault_periods(task: Task, all_runs: Sequence[Run], service: str | None) -> list[FaultPeriod]:
     """Return the period of each step, each late attempt and each switch, given the runs that may have acted."""
     late_runs = [run for run in all_runs if run.reason in run_reasons.LATE and not run.id.is_redirect]
     runs = [run for run in all_runs if run.active_ms and run not in late_runs]
@@ -294,7 +295,16 @@ def _fault_periods(task: Task, all_runs: Sequence[Run]) -> list[FaultPeriod]:
         )
         start_ms = min(run.active_ms for run in step_runs)
         lead_ms = max(0, start_ms - min(run.granted_ms for run in step_runs) - _USUAL_ACTIVATION_MS)
-        periods.append(FaultPeriod(step.name, start_ms, max(ends_ms), _period_kind(step), lead_ms))
+        period = FaultPeriod(
+            step=step.name,
+            start_ms=start_ms,
+            end_ms=max(ends_ms),
+            kind=_period_kind(step),
+            lead_ms=lead_ms,
+            restarts_service=service in step.restarted_services,
+            breaks_lookups=any(traits_of(fault.type).breaks_lookups for fault in step.faults),
+        )
+        periods.append(period)
     periods.sort(key=lambda period: period.start_ms)
 
     redirects = [run for run in runs if run.id.is_redirect]

@@ -53,7 +53,7 @@ _MAX_FAULT_SHARE: Final = 0.15
 """A pause of a producer begins at a random time, so this bounds the chance that it begins during the faults."""
 _RESUBSCRIPTION_MS: Final = 3000
 """The time after a fault in which a subscriber would miss the last messages before a pause, as it is reconnecting."""
-_UNACKNOWLEDGED_MS: Final = 1000
+UNACKNOWLEDGED_MS: Final = 1000
 """A connection whose data has not been acknowledged for this long is dead."""
 _FIRST_WRITE_MS: Final = 30_000
 """How long to wait for a write on a connection that has become read-only. Until then, the service looks well."""
@@ -62,7 +62,7 @@ _REFUSALS_PER_CONNECTION: Final = 3
 _SLOW_MARGIN_MS: Final = 500
 _SLOW_FACTOR: Final = 3
 """A server is slow if it takes this multiple of its longest usual time, plus the margin."""
-_RETRY_FACTOR: Final = 1.5
+RETRY_FACTOR: Final = 1.5
 
 
 class Link(NamedTuple):
@@ -302,7 +302,7 @@ def judge_recovery(
             return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
         if refusals := _find_refused_writes(seconds, fault):
             return Recovery(refusals)
-    dead_connection = Evidence(ServiceCause.STILL_OBSERVING) if waiting_ms >= _UNACKNOWLEDGED_MS else None
+    dead_connection = Evidence(ServiceCause.STILL_OBSERVING) if waiting_ms >= UNACKNOWLEDGED_MS else None
 
     # The first second may still hold what was under way when the fault ended.
     traffic = _traffic(between(seconds, since_ms + SECOND_MS))
@@ -383,7 +383,7 @@ def find_slow_server(recent: Sequence[Second], baseline: Sequence[Second]) -> in
         waits_ms = [second.link(*link).longest_wait_ms for second in recent if second.link(*link).longest_wait_ms]
         slow_seconds = sum(wait_ms > _SLOW_MARGIN_MS + _SLOW_FACTOR * usual_ms for wait_ms in waits_ms)
         is_slow = slow_seconds >= max(_RESUMED_SLOTS, len(waits_ms) / 2)
-        if is_slow and _calls_per_request(link, recent) < _RETRY_FACTOR * _calls_per_request(link, baseline):
+        if is_slow and _calls_per_request(link, recent) < RETRY_FACTOR * _calls_per_request(link, baseline):
             return max(waits_ms)
     return None
 

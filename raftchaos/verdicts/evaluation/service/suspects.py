@@ -1,0 +1,69 @@
+"""Names the likeliest reason why a service has not recovered, so that the advice can begin with it.
+
+What the records show comes before what the kind of fault merely suggests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, Suspect
+from raftchaos.verdicts.evaluation.service.records import FaultPeriod, PeriodKind, Second, between
+from raftchaos.verdicts.evaluation.service.work import RETRY_FACTOR, UNACKNOWLEDGED_MS
+
+_RECENT_MS: Final = 30_000
+"""The time before the limit that shows what keeps the service from recovering."""
+_MIN_REQUESTS: Final = 10
+"""With fewer requests, the calls for each of them depend too much on which routes they were for."""
+_MAX_CALL_FACTOR: Final = 100
+_CAUSES_WITH_BAD_ANSWERS: Final = (ServiceCause.STILL_FAILING, ServiceCause.RECOVERED_LATE)
+
+
+def with_suspect(
+    finding: ServiceFinding, seconds: Sequence[Second], baseline: Sequence[Second], fault: FaultPeriod
+) -> ServiceFinding:
+    """Return a finding of no recovery with its suspect, if there is one. `seconds` end at the time limit."""
+    recent = between(seconds, max(fault.start_ms, seconds[-1].end_ms - _RECENT_MS))
+    if finding.cause is ServiceCause.KEPT_DEAD_CONNECTIONS:
+        is_waiting = any(second.link().unacknowledged_ms >= UNACKNOWLEDGED_MS for second in recent)
+        return replace(finding, suspect=Suspect.UNACKNOWLEDGED_DATA) if is_waiting else finding
+    # Under a fault that lasts, it is the fault that makes calls fail.
+    may_be_storm = finding.cause in _CAUSES_WITH_BAD_ANSWERS and not fault.is_until_recovered
+    if may_be_storm and (factor := _call_factor(recent, baseline)) >= RETRY_FACTOR:
+        return replace(finding, suspect=Suspect.RETRY_STORM, call_factor=min(round(factor), _MAX_CALL_FACTOR))
+    if fault.restarts_service and fault.kind is PeriodKind.TEMPORARY:
+        return replace(finding, suspect=Suspect.FAILED_START)
+    if fault.breaks_lookups and finding.cause is not ServiceCause.EXITED:
+        return replace(finding, suspect=Suspect.FAILED_LOOKUP)
+    return finding
+
+
+def _call_factor(recent: Sequence[Second], baseline: Sequence[Second]) -> float:
+    """Return how many times as many calls each request makes as before, or 0 if the dependency's load has not grown.
+
+    Without that growth, the same heartbeats may only be spread over fewer requests.
+    """
+    requests = _count_requests(recent)
+    usual_requests = _count_requests(baseline)
+    if min(requests, usual_requests) < _MIN_REQUESTS:
+        return 0.0
+    # A service that has begun to connect for each call sends more messages, but no more calls.
+    connects_for_each_call = not _count_calls(baseline, in_handshake=False)
+    calls = _count_calls(recent, in_handshake=connects_for_each_call)
+    usual_calls = _count_calls(baseline, in_handshake=connects_for_each_call)
+    if not usual_calls or calls / len(recent) < RETRY_FACTOR * usual_calls / len(baseline):
+        return 0.0
+    return (calls / requests) / (usual_calls / usual_requests)
+
+
+def _count_requests(seconds: Sequence[Second]) -> int:
+    return sum(route.ended for second in seconds for route in second.activity.routes)
+
+
+def _count_calls(seconds: Sequence[Second], *, in_handshake: bool) -> int:
+    """Return the number of messages to the dependency on new connections, or else on the older ones."""
+    sent = (counts for second in seconds for counts in second.link().messages if counts.is_sent)
+    return sum(counts.first_half + counts.second_half for counts in sent if counts.in_handshake is in_handshake)
