@@ -4,9 +4,8 @@ const { Anthropic } = require("@anthropic-ai/sdk")
 const { GoogleGenAI } = require("@google/genai")
 const { OpenAI } = require("openai")
 const Stripe = require("stripe")
-const { EnvHttpProxyAgent, setGlobalDispatcher } = require("undici")
 
-setGlobalDispatcher(new EnvHttpProxyAgent()) // By itself, fetch ignores https_proxy.
+require("node:http").setGlobalProxyFromEnv() // By itself, fetch ignores https_proxy.
 
 const baseUrls = JSON.parse(process.argv[2])
 const gpt = new OpenAI({ apiKey: "test", baseURL: baseUrls.openai && `${baseUrls.openai}/v1`, maxRetries: 0 })
