@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
+import psutil
+
 from raftchaos.common.identity.unix_socket import remove_stale_socket
 from raftchaos.common.identity.usage_lock import TaskOwners, UsageLock
 from raftchaos.common.subprocesses import spawn
@@ -26,8 +28,15 @@ from raftchaos.peer.local.temporary_peer import startup_lock, use_temporary_peer
 
 NODE_NAME: Final = "tests"
 """The name of the shared peer, which experiments use to target it."""
-_DETACH_SCRIPT: Final = "import os, sys; os.fork() or os.execv(sys.argv[1], sys.argv[1:])"
-"""Runs a command outside of the process tree. The peer must revert faults even if pytest's whole tree is killed."""
+_DETACH_SCRIPT: Final = """\
+import os, pathlib, sys
+pid_file, *command = sys.argv[1:]
+pathlib.Path(pid_file).write_text(str(os.posix_spawn(command[0], command, os.environ)))
+"""
+"""Runs a command outside of the process tree. The peer must revert faults even if pytest's whole tree is killed.
+
+The script reports the process ID, because the mark of a process cannot be read while it is in execve(2).
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,22 +126,30 @@ def _start_peer(folder: Path) -> _UsedPeer:
         *("--listen", address, "--raft-listen", raft_address),
     )
     log_path = data_dir.with_suffix(".log")
+    pid_path = data_dir.with_suffix(".pid")
     with contextlib.ExitStack() as on_error:
         owners_lock = owners.open_lock()
         on_error.callback(owners_lock.close)
         owners_lock.try_share()  # This succeeds, because nobody else knows the folder yet.
+        detached_command = spawn.python_command("-c", _DETACH_SCRIPT, str(pid_path), *command)
         launcher, usage_lock = local_peer.start_temporary_peer(
-            spawn.python_command("-c", _DETACH_SCRIPT, *command), address, log_path, cwd=Path("/"), mark=mark
+            detached_command, address, log_path, cwd=Path("/"), mark=mark
         )
         on_error.callback(usage_lock.close)
         on_error.callback(local_peer.kill_marked, mark)
-        launcher.wait()
-        processes = local_peer.find_marked(mark)
-        if not local_peer.becomes_ready(address, lambda: any(map(local_peer.is_running, processes))):
+        if launcher.wait() != 0 or not _becomes_ready(address, int(pid_path.read_text())):
             raise local_peer.peer_startup_error(NODE_NAME, log_path)
         data_dir.with_suffix(".address").write_text(address)
         on_error.pop_all()
     return _UsedPeer(address, mark, usage_lock, owners_lock)
+
+
+def _becomes_ready(address: str, pid: int) -> bool:
+    try:
+        process = psutil.Process(pid)
+    except psutil.NoSuchProcess:
+        return False
+    return local_peer.becomes_ready(address, lambda: local_peer.is_running(process))
 
 
 def _wait_for_exit(peer: _UsedPeer) -> None:
