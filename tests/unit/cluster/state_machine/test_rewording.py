@@ -83,6 +83,7 @@ def test_a_log_gives_the_same_state_with_other_sentences_and_without_the_evaluat
 def test_the_stored_reasons_of_runs_keep_their_spelling() -> None:
     values = [*vars(run_reasons).items(), *vars(early_end_reasons).items()]
     assert {value for name, value in values if name.isupper() and isinstance(value, str) and " " in value} == {
+        "no connection was open",
         "it found no target there",
         "its result was known",
         "no peer requested it in time",
