@@ -214,11 +214,14 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, SuiteCalls, 
 
     # ---- Support for `raftchaos console`, which serves the web console to a browser
 
-    async def relay(self, method: str, target: str, body: bytes | None) -> RelayedResponse:
+    async def relay(
+        self, method: str, target: str, body: bytes | None, timeout: float = MEMBERSHIP_TIMEOUT_SECONDS
+    ) -> RelayedResponse:
         """Forward a browser's request to any responsive peer, and return the response.
 
         Args:
             target: The path of the request, with its query.
+            timeout: The seconds to wait for the response.
 
         Raises:
             OutcomeUnknown: A write may or may not have taken effect. It is not retried.
@@ -230,9 +233,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, SuiteCalls, 
             # timeout waiting for a hung peer.
             await self.status(other_nodes=False)
         request = ApiRequest(method, target, body=body, relayed=True)
-        reply: RelayedResponse = await self._transport.call(
-            request, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS, timeout=MEMBERSHIP_TIMEOUT_SECONDS
-        )
+        reply: RelayedResponse = await self._transport.call(request, attempt_timeout=timeout, timeout=timeout)
         self._last_relayed_at = loop.time()
         return reply
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import subprocess
@@ -10,7 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from tests.support.processes.browser_driver import Browser
-from tests.support.processes.cluster_driver import Cluster
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 
 ConsoleLinkFactory = Callable[[Cluster], str]
 """The type of the `link` fixture, which starts a console for a cluster and returns its URL."""
@@ -60,3 +61,13 @@ async def table_rows(browser: Browser, label: str) -> list[dict[str, str]]:
 async def opened_task(browser: Browser, other_than: str = "") -> str:
     await browser.until(f"location.hash.startsWith('#/tasks/') && location.hash !== '#/tasks/{other_than}'")
     return (await browser.value("location.hash")).removeprefix("#/tasks/")
+
+
+async def finished_suite_run(peer: PeerProcess, run_id: str) -> Any:
+    """Wait for the end of a suite run, and return its view."""
+
+    def view_if_finished() -> Any:
+        view = peer.get(f"/api/v1/suite-runs/{run_id}", 30)
+        return view if view["status"] == "finished" else None
+
+    return await asyncio.to_thread(wait_until, view_if_finished, 400, "the suite run has ended", 0.5)

@@ -5,4 +5,4 @@ from __future__ import annotations
 from pathlib import Path
 
 REPOSITORY_ROOT = Path(__file__).parents[2]
-CONSOLE_SOURCE = REPOSITORY_ROOT / "raftchaos" / "peer" / "console" / "source"
+CONSOLE_SOURCE = REPOSITORY_ROOT / "raftchaos" / "api" / "console" / "source"

@@ -20,7 +20,7 @@ from raftchaos.api.context import json_response
 from raftchaos.api.handlers.console import INDEX_FILE, serve_static_file
 from raftchaos.api.requests import parse_body
 from raftchaos.api.server import listen_error
-from raftchaos.client.api_client import Client
+from raftchaos.client.api_client import MEMBERSHIP_TIMEOUT_SECONDS, Client
 from raftchaos.client.messages.access import ConsoleLogin, LinkBody
 from raftchaos.client.messages.cluster import HaltBody
 from raftchaos.common.errors import Forbidden, RaftchaosError, Unauthenticated
@@ -37,6 +37,8 @@ _RELAYED_HEADERS: Final = (
     "cache-control",
     "location",
 )
+_LONG_TIMEOUTS: Final = {f"{_API_PREFIX}/discovery/suite": 600.0}
+"""The seconds to wait for slow paths. A proposal watches for up to a minute, and checks up to 300 experiments."""
 _PEER_REFRESH_INTERVAL_SECONDS: Final = 60.0
 _NEW_LINK_HINT: Final = "run `raftchaos console` again, and open its link in this browser"
 
@@ -136,7 +138,8 @@ class ConsoleServer:
     async def _relay(self, request: web.Request) -> web.StreamResponse:
         await self._check_origin_and_user(request)
         self._check_session(request)
-        reply = await self._client.relay(request.method, request.raw_path, await read_body(request) or None)
+        timeout = _LONG_TIMEOUTS.get(request.path, MEMBERSHIP_TIMEOUT_SECONDS)
+        reply = await self._client.relay(request.method, request.raw_path, await read_body(request) or None, timeout)
         headers = {name: value for name, value in reply.headers.items() if name in _RELAYED_HEADERS}
         return web.Response(body=reply.body, status=reply.status, headers=headers)
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 import http.client
 import http.server
+import os
 import subprocess
 import sys
 import threading
@@ -13,17 +15,21 @@ from pathlib import Path
 
 _CALL_TIMEOUT_SECONDS = 1
 _REQUEST_INTERVAL_SECONDS = 0.1
+_FIRST_USER_ID = 47_300
 
 
 @contextlib.contextmanager
 def service_chain(folder: Path, names: Sequence[str]) -> Iterator[list[int]]:
-    """Run a service for each name, and yield their ports. They stay idle, with one open connection to the next."""
+    """Run a service for each name, and yield their ports. They stay idle, with one open connection to the next.
+
+    For root, each has its own user, so that a fault can tell them apart.
+    """
     ports: list[int] = []
     with contextlib.ExitStack() as cleanup:
-        for name in reversed(names):
+        for user, name in enumerate(reversed(names), _FIRST_USER_ID):
             script = folder / f"{name}.py"  # Discovery names a service after its script.
             script.write_text(Path(__file__).read_text())
-            command = [sys.executable, "-I", str(script), *map(str, ports[:1])]
+            command = [sys.executable, "-I", str(script), str(user), *map(str, ports[:1])]
             process = cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
             cleanup.callback(process.kill)
             assert process.stdout is not None
@@ -78,4 +84,7 @@ def _serve(next_port: int | None) -> None:
 
 
 if __name__ == "__main__":
-    _serve(int(sys.argv[1]) if sys.argv[1:] else None)
+    if os.geteuid() == 0:
+        codecs.lookup("idna")  # Sockets load it later, when the user may not be able to read this Python.
+        os.setuid(int(sys.argv[1]))
+    _serve(int(sys.argv[2]) if sys.argv[2:] else None)

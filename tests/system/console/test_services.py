@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from raftchaos.experiments.table_cells import CellPosition, FaultKind
+from tests.support.console import table_rows
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage
 from tests.support.services.service_chain import service_chain
@@ -63,7 +64,8 @@ async def test_a_failing_cell_is_listed_and_colors_its_call(
         await browser.open(link(cluster))
         await browser.click("Services")
         await browser.sees("1 of 1 failing", WATCH_TIMEOUT_SECONDS)
-    await browser.sees("degraded and recovered")
+    (result,) = await table_rows(browser, "Latest results of the experiments")
+    assert result["Latest result"].startswith("failed")
     assert await browser.value("document.querySelectorAll('.service-graph path.bad').length") == 1
 
 

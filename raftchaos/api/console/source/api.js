@@ -26,13 +26,13 @@ let signedOutListener = () => {};
 export const onSignedOut = (listener) => (signedOutListener = listener);
 
 /** Send a request, and return the parsed JSON of the response, or its text with `asText`. Throws ApiError. */
-export async function request(path, { method = "GET", body, asText = false } = {}) {
+export async function request(path, { method = "GET", body, asText = false, timeoutMs = TIMEOUT_MS } = {}) {
   const headers = authHeaders();
   if (body !== undefined) headers["Content-Type"] = "application/json";
   const lostHint = method === "GET" ? RETRY_HINT : "The action may or may not have succeeded: check, or try again.";
   let response, data;
   try {
-    const signal = AbortSignal.timeout(SHORT_TIMEOUT_PATHS.includes(path) ? SHORT_TIMEOUT_MS : TIMEOUT_MS);
+    const signal = AbortSignal.timeout(SHORT_TIMEOUT_PATHS.includes(path) ? SHORT_TIMEOUT_MS : timeoutMs);
     response = await fetch(`/api/v1${path}`, { method, headers, signal, body: JSON.stringify(body) });
     data = await (asText && response.ok ? response.text() : response.json());
   } catch (error) {

@@ -15,7 +15,7 @@ import { Proxies } from "./proxies.jsx";
 import { describeSettled, LeftBehindBanner, UnconfirmedReverts, useReverts } from "./reverts.jsx";
 import { useRoute } from "./route.js";
 import { Schedules } from "./schedules.jsx";
-import { Services } from "./services.jsx";
+import { Services, ServicesDetail } from "./services.jsx";
 import {
   Session,
   clearCredential,
@@ -36,7 +36,7 @@ const PAGES = {
   new: ["New experiment", NewExperiment],
   faults: ["Faults", Faults, Fault],
   nodes: ["Nodes", Nodes],
-  services: ["Services", Services],
+  services: ["Services", Services, ServicesDetail],
   proxies: ["Proxies", Proxies],
   analytics: ["Analytics", Analytics],
   objectives: ["Objectives", Objectives],
@@ -156,7 +156,7 @@ function Shell({ onSignOut }) {
       )}
       <main id="main" tabIndex={-1} class={reach < MAJORITY ? "past" : ""}>
         <ErrorBoundary key={visit}>
-          <Page name={detailSegments.join("/")} status={status} connectionProblem={problem} />
+          <Page name={detailSegments.join("/")} segments={detailSegments} status={status} connectionProblem={problem} />
         </ErrorBoundary>
       </main>
       <footer>

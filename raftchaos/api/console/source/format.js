@@ -58,6 +58,10 @@ export const formatCount = (value, singular, plural = `${singular}s`) =>
 /** Format a duration with non-breaking spaces, as "12 s", "3 min", "2 h 5 min" or "4 days". */
 export const formatDuration = (seconds) => durationText(seconds).replaceAll(" ", "\u00a0");
 
+/** Format an estimated duration without false precision, as "about 12 min". */
+export const formatEstimate = (seconds) =>
+  seconds < 90 ? "about a minute" : `about ${formatDuration(60 * Math.round(seconds / 60))}`;
+
 function durationText(seconds) {
   if (seconds < 1) return `${Math.round(seconds * 1000)} ms`;
   const wholeSeconds = Math.round(seconds);

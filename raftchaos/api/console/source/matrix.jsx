@@ -1,4 +1,4 @@
-// The latest results of the dependency matrix, which the services page shows beside its map.
+// The names of the cells of the dependency table, and their latest results, which the services page shows below its map.
 import { encodePath } from "./api.js";
 import { Card, RelativeTime, Table } from "./components.jsx";
 import { camelCaseToWords, compareNames } from "./format.js";
@@ -6,6 +6,28 @@ import { camelCaseToWords, compareNames } from "./format.js";
 // The states of a cell with their tones, worst first.
 const TONES = { failing: "bad", inconclusive: "doubt", accepted: "calm", passed: "good" };
 const STATES = Object.keys(TONES);
+
+// The events in the order of the table's columns.
+const EVENT_LABELS = {
+  slow: "slow",
+  errors: "errors",
+  "short-outage": "short outage",
+  down: "long outage",
+  restart: "restart",
+  failover: "failover",
+  "new-address": "new address",
+  "dns-failure": "DNS fails",
+  "start-during-outage": "start during outage",
+};
+const EVENTS = Object.keys(EVENT_LABELS);
+
+export const eventLabel = (event) => EVENT_LABELS[event] ?? event.replaceAll("-", " ");
+export const compareEvents = (a, b) => EVENTS.indexOf(a) - EVENTS.indexOf(b);
+
+/** Name a service, or its call to a dependency. */
+export const describePart = ({ service, dependency }) => (dependency ? `${service} → ${dependency}` : service);
+export const describePosition = (position) =>
+  `${describePart(position)}${position.dependency ? "" : ", one instance"}, ${eventLabel(position.fault)}`;
 
 /** Return the state of a cell. A failure stands until the cell passes, even if the latest run could not tell. */
 function stateOf(cell) {
@@ -24,11 +46,16 @@ export function summarizeCall(cells, service, dependency) {
   return { tone: TONES[worst], text: `${count} of ${states.length} ${worst}` };
 }
 
+/** Name a result so that a pass and a failure never have the same words. */
+function resultLabel({ verdict, outcome }) {
+  if (verdict === "failed" && outcome !== "didNotRecover") return "failed";
+  return outcome === "degradedAndRecovered" ? "recovered" : camelCaseToWords(outcome);
+}
+
 const PastResult = ({ result }) => (
-  <>
-    <a href={encodePath`#/tasks/${result.task}`}>{camelCaseToWords(result.outcome)}</a> ({result.verdict},{" "}
-    <RelativeTime ms={result.endedMs} />)
-  </>
+  <span class="past-result">
+    <a href={encodePath`#/tasks/${result.task}`}>{resultLabel(result)}</a> (<RelativeTime ms={result.endedMs} />)
+  </span>
 );
 
 /** Show the conclusive result before the latest one, if the two differ. */
@@ -50,7 +77,7 @@ export function MatrixResults({ cells }) {
         columns={[
           ["Service", (cell) => cell.position.service],
           ["Dependency", (cell) => cell.position.dependency ?? "one instance"],
-          ["Event", (cell) => cell.position.fault.replaceAll("-", " ")],
+          ["Event", (cell) => eventLabel(cell.position.fault)],
           ["Environment", (cell) => cell.environment ?? "–"],
           ["State", (cell) => <span class={`state ${TONES[stateOf(cell)]}`}>{stateOf(cell)}</span>],
           ["Latest result", (cell) => (cell.latest ? <PastResult result={cell.latest} /> : "–")],

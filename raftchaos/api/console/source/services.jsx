@@ -1,11 +1,14 @@
-// The services page: which service calls which, as a layered graph and as a table, and the results of experiments.
+// The services page: the suites, which service calls which, and the results of experiments.
 import { useEffect, useState } from "preact/hooks";
-import { request } from "./api.js";
+import { encodePath, request } from "./api.js";
 import { ActionButton, Card, Loading, PageTitle, Table } from "./components.jsx";
 import { PEER, useQuery } from "./live.js";
 import { MatrixResults, summarizeCall } from "./matrix.jsx";
+import { NewSuite } from "./new-suite.jsx";
 import { REMARKS, ServiceGraph, clientOf } from "./service-graph.jsx";
 import { useHasRole } from "./session.js";
+import { SuiteRun } from "./suite-run.jsx";
+import { Suites } from "./suites.jsx";
 
 // A larger graph is unreadable. The table has all links.
 const MAX_DRAWN_LINKS = 150;
@@ -19,7 +22,22 @@ const GAPS = {
 
 const locationOf = (link) => REMARKS[link.dependencyKind] ?? link.dependencyNodes.join(", ");
 
-function ServiceMap({ map, cells }) {
+function renderTestLink({ service, dependency, proxy }) {
+  // The calls that pass a proxy of raftchaos get their faults there.
+  if (proxy) return <a href="#/faults">Add a fault to the proxy {proxy}</a>;
+  if (!service) return "–";
+  return (
+    <a
+      class="short"
+      href={encodePath`#/services/test/${service}/${dependency}`}
+      aria-label={`Test this call: ${service} to ${dependency}`}
+    >
+      Test this call
+    </a>
+  );
+}
+
+function ServiceMap({ map, cells, watchButton }) {
   const renderSummary = (link) => {
     const summary = summarizeCall(cells, link.service, link.dependency);
     return summary ? <span class={`state ${summary.tone}`}>{summary.text}</span> : "–";
@@ -32,7 +50,7 @@ function ServiceMap({ map, cells }) {
   ];
   return (
     <>
-      <Card title="Map">
+      <Card title="Map" aside={watchButton}>
         {map.links.length > 0 && <ServiceGraph links={map.links.slice(0, MAX_DRAWN_LINKS)} cells={cells} />}
         {cells.length > 0 && <p>A thick red arrow has a failing experiment, and a green one has passed all.</p>}
         {map.links.length > MAX_DRAWN_LINKS && <p>The map shows only the first {MAX_DRAWN_LINKS} calls.</p>}
@@ -59,11 +77,19 @@ function ServiceMap({ map, cells }) {
             ["Likely protocol", (link) => link.protocol ?? "–"],
             ["Open connections", (link) => link.openConnections],
             ["New connections", (link) => link.newConnections],
+            ["Actions", renderTestLink],
           ]}
         />
       </Card>
     </>
   );
+}
+
+/** The pages below `#/services`: `runs/ID`, `new` and `test/SERVICE/DEPENDENCY`. */
+export function ServicesDetail({ segments: [kind, name, dependency] }) {
+  if (kind === "runs" && name) return <SuiteRun id={name} />;
+  if (kind === "test" && dependency) return <NewSuite call={{ service: name, dependency }} />;
+  return kind === "new" ? <NewSuite call={null} /> : <Services />;
 }
 
 export function Services() {
@@ -76,18 +102,33 @@ export function Services() {
   useEffect(() => {
     if (isOperator) watch().catch(setProblem);
   }, [isOperator]);
-  const watchButton = (map || problem) && (
+  const watchButton = (
     <ActionButton perform={watch} needs={PEER} busyLabel="Watching…">
       Watch again
     </ActionButton>
   );
   return (
     <>
-      <PageTitle subtitle="Who calls whom, as the nodes see it within a few seconds." actions={watchButton}>
+      <PageTitle
+        subtitle="Who calls whom, and what happens when a call fails."
+        actions={
+          isOperator && (
+            <a class="button primary" href="#/services/new">
+              New suite
+            </a>
+          )
+        }
+      >
         Services
       </PageTitle>
+      <Suites />
       {!isOperator && <p class="none">Discovering services requires the role operator.</p>}
-      {isOperator && (map ? <ServiceMap map={map} cells={cells} /> : <Loading problem={problem} />)}
+      {isOperator && map && <ServiceMap map={map} cells={cells} watchButton={watchButton} />}
+      {isOperator && !map && (
+        <Card title="Map" aside={problem && watchButton}>
+          <Loading problem={problem} />
+        </Card>
+      )}
       {cells.length > 0 && <MatrixResults cells={cells} />}
     </>
   );

@@ -1,0 +1,95 @@
+"""The page of a suite run in a real browser, as a viewer sees it."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftchaos.experiments.table_cells import CellPosition, FaultKind
+from tests.support.console import finished_suite_run, go_to, table_rows
+from tests.support.processes.browser_driver import Browser
+from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage
+from tests.support.services.service_chain import service_chain
+
+pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+
+HOSTILE = "<img src=x onerror=hacked=1>"
+OPERATORS_CONTROLS = {"New suite", "Start…", "Forget…", "Stop", "Test this call", "Find what can be tested"}
+
+
+def suite(shop: Shop, *, is_weak: bool) -> dict[str, Any]:
+    """Return a suite whose faults act on the proxy. In a weak one, the page must work during the errors."""
+
+    def cell(name: str, position: CellPosition, during: list[str]) -> dict[str, Any]:
+        parameters = {"url": f"http://127.0.0.1:{shop.ports['node-1']}/"}
+        probe = {"name": "page", "type": "http", "parameters": parameters, "during": during, "timeoutSeconds": 10}
+        document = orchestration("parallel", [outage("down", 60 if "chaos" in during else 4)], steadyState=[probe])
+        return {**document, "metadata": {"name": name, "annotations": position.to_annotations()}}
+
+    at_rest = ["before", "after"]
+    experiments = [
+        cell("errors", CellPosition("basket", "prices", FaultKind.ERRORS), [*at_rest, "chaos"] if is_weak else at_rest),
+        cell("outage", CellPosition(HOSTILE, "prices", FaultKind.DOWN), at_rest),
+    ]
+    spec = {"experiments": experiments, "known": [{"service": "basket"}]}
+    return {"apiVersion": "raftchaos.io/v1", "kind": "ChaosSuite", "metadata": {"name": "weekly"}, "spec": spec}
+
+
+async def check_page(browser: Browser, packages: Path) -> None:
+    """Assert that the page offers a viewer no action, is accessible, and fits a phone and a desktop."""
+    labels = await browser.value("[...document.querySelectorAll('main :is(button, a)')].map((one) => one.innerText)")
+    assert not OPERATORS_CONTROLS.intersection(labels)
+    await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
+    violations = "axe.run().then((result) => result.violations.map((rule) => [rule.id, rule.nodes[0].html]))"
+    for pixels, dark in ((375, False), (1280, True), (1280, False)):
+        await browser.width(pixels)
+        await browser.dark(dark)
+        await browser.until(f"document.documentElement.scrollWidth <= {pixels}")
+        assert await browser.value(violations) == []
+
+
+async def test_a_viewer_follows_a_run_and_keeps_its_report(
+    cluster: Cluster, shop: Shop, browser: Browser, packages: Path, tmp_path: Path
+) -> None:
+    await asyncio.to_thread(shop.start, 1)
+    peer = cluster["node-1"]
+    await browser.open(f"https://127.0.0.1:{peer.api}/")
+    await browser.until("document.querySelector('input[type=password]')?.focus() ?? document.activeElement.type")
+    await browser.type(peer.post("/api/v1/tokens", {"name": "colleague", "role": "viewer"})["token"])
+    await browser.press("Enter")
+    await browser.click("Services")
+    browser.forget_failed_requests()
+
+    with service_chain(tmp_path, ["basket", "prices", "rates"]):
+        peer.post("/api/v1/suite-runs", {"id": "first", "document": suite(shop, is_weak=False)}, 60)
+        await finished_suite_run(peer, "first")
+        peer.post("/api/v1/suites", {"document": suite(shop, is_weak=True)}, 60)
+        await browser.sees("Gives faults to")
+        await check_page(browser, packages)
+        peer.post("/api/v1/suites/weekly/start", {"id": "second"}, 60)
+        await browser.until("document.querySelector('a[href$=second]')?.click() ?? location.hash.endsWith('second')")
+        await browser.sees("of 2 experiments done")
+        assert "Stop" not in await browser.value("document.querySelector('.title').innerText")
+        run = await finished_suite_run(peer, "second")
+
+    await browser.sees("of the applicable cells passed")
+    assert await browser.value("document.querySelector('.verdict.bad .state').innerText") == "failed"
+    summary = run["summary"]
+    rows = {row["Service"]: row for row in await table_rows(browser, "Cells")}
+    assert [rows["basket"]["errors"], rows[HOSTILE]["long outage"]] == [cell["label"] for cell in summary["cells"]]
+    await browser.until("document.querySelector('.failures')?.innerText.includes('basket → prices, errors')")
+    assert len(await table_rows(browser, "Trend")) == len(summary["trend"]) == 2
+    differences = await table_rows(browser, "Untested and gone")
+    assert len(differences) == len(run["untested"]) + len(run["gone"])
+    assert any(row["Service or call"].startswith("prices") and row["State"] == "untested" for row in differences)
+    assert not await browser.value("window.hacked")
+    await check_page(browser, packages)
+    report = await browser.download("Download the report", tmp_path / "downloads")
+
+    await go_to(browser, "services/new")
+    await browser.sees("requires the role operator")
+    await browser.open(report.as_uri())
+    await browser.sees("basket")
