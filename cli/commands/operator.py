@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from raftchaos.cli.files import SET_OPTION, read_documents
 from raftchaos.cli.options import CommandGroup, peer_option
 from raftchaos.cli.peers.connection import select_cluster
 
@@ -17,7 +18,7 @@ def command() -> None:
 
 @command.command("crds")
 def crds_command() -> None:
-    """Print the definitions of ChaosOrchestration and ChaosScenario for Kubernetes.
+    """Print the definitions of ChaosOrchestration, ChaosScenario and ChaosSuite for Kubernetes.
 
     \b
     Example:
@@ -26,6 +27,27 @@ def crds_command() -> None:
     from raftchaos.operator.crds import as_yaml, build_crds
 
     print(as_yaml(build_crds()), end="")
+
+
+@command.command("suite")
+@click.argument("folder", type=click.Path(path_type=Path, exists=True, file_okay=False))
+@SET_OPTION
+def suite_command(folder: Path, settings: tuple[str, ...]) -> None:
+    """Print the experiments of a folder as one ChaosSuite resource.
+
+    No variable takes its value from the environment, because anyone who may read the resource would see it.
+
+    \b
+    Example:
+      raftchaos operator suite chaos | kubectl -n shop apply --server-side -f -
+    """
+    from raftchaos.experiments.validation.loader import parse_suite
+    from raftchaos.onboarding.suite_document import folder_suite
+    from raftchaos.operator.crds import as_yaml
+
+    document = folder_suite(folder, read_documents([folder], settings, environment=False))
+    parse_suite(document, str(folder))
+    print(as_yaml([document]), end="")
 
 
 @command.command("run")

@@ -7,6 +7,7 @@ from being deleted before its faults are reverted.
 
 - `main` starts the components, and `controller` runs the reconciliation loop.
 - `reconcile` chooses the next action for a resource, and `schedules` handles the resources that have a schedule.
+- `suite_controller` saves each ChaosSuite resource as a suite, and `suite_status` mirrors its runs.
 - `informer` caches the resources, `api_client` talks to the Kubernetes API server, and `leader_election` picks the
   active replica of the operator.
 - `admission` is the webhook that checks resources when they are applied. `server` serves the webhook along with health
@@ -15,7 +16,7 @@ from being deleted before its faults are reverted.
 - `peer_login` authenticates the operator to the cluster with its service account.
 - `objectives` applies the objectives of a ConfigMap.
 - `documents` converts resources to the documents that the cluster accepts.
-- `crds`, `schema` and `status` define the custom resources.
+- `crds`, `schema`, `resource` and `status` define the custom resources.
 - `log_dedup` keeps recurring errors from flooding the log.
 
 DESIGN.md gives the reasons for this design.

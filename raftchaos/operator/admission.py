@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from raftchaos.common.errors import ApiServerFailed, Busy, InvalidDocument, Refused, TooLarge
 from raftchaos.common.http_server.fair_queue import CpuBudget
+from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.schema.names import is_name
 from raftchaos.common.system.clock import Clock
@@ -27,12 +28,13 @@ from raftchaos.operator.authorization import (
     hash_scenarios,
     parse_user_info,
 )
-from raftchaos.operator.documents import fetch_scenarios, format_refusal, to_document
+from raftchaos.operator.documents import fetch_scenarios, format_refusal, to_document, to_suite_document
 from raftchaos.operator.policy import OperatorPolicy
-from raftchaos.operator.validation import analyze_experiment, check_policy, check_scenario
+from raftchaos.operator.validation import analyze_experiment, analyze_suite, check_policy, check_scenario
 
 _HTTP_UNPROCESSABLE: Final = 422
 _DEFERRED_CHECK_WARNING: Final = "the API server could not be queried, so the experiment will be checked when it starts"
+_DEFERRED_SUITE_CHECK_WARNING: Final = "the API server could not be queried, so your rights will be checked later"
 
 
 class AdmissionWebhook:
@@ -80,6 +82,8 @@ class AdmissionWebhook:
             if manifest["kind"] == "ChaosScenario":
                 await check_scenario(user_info["username"], to_document("ChaosScenario", manifest), name)
                 return {"allowed": True}
+            if manifest["kind"] == "ChaosSuite":
+                return await self._check_suite(manifest, name, user_info, key)
             return await self._check_experiment(manifest, name, user_info, key)
         except Refused as error:
             return _denial(format_refusal(error))
@@ -108,11 +112,32 @@ class AdmissionWebhook:
         except ApiServerFailed:
             return {"allowed": True, "warnings": [_DEFERRED_CHECK_WARNING], **_patch_fields(patch)}
         if user is not None:
-            now_ms = int(self._clock.wall() * 1000)
-            uid = manifest["metadata"].get("uid") or ""
-            record = AppliedByRecord(user, analysis.namespaces, hash_scenarios(scenarios), now_ms, uid)
-            patch += _annotation_patch(manifest, encode_applied_by(record, patched_manifest, key))
+            patch += self._applied_by_patch(patched_manifest, user, analysis.namespaces, scenarios, key)
         return {"allowed": True, "warnings": list(analysis.risks), **_patch_fields(patch)}
+
+    async def _check_suite(self, manifest: Json, name: str, user_info: Json, key: str) -> Json:
+        """Check a ChaosSuite. The response's patch adds the applied-by annotation."""
+        document = to_suite_document(manifest, self._policy)
+        analysis = await analyze_suite(user_info["username"], self._policy, document, name)
+        user = parse_user_info(user_info)
+        if user is None:
+            raise Refused("your user name is too long to be recorded with the suite")
+        warnings = list(analysis.risks)
+        try:
+            await self._authorizer.check_namespaces(user, manifest["metadata"]["namespace"], analysis.namespaces)
+        except ApiServerFailed:
+            warnings.append(_DEFERRED_SUITE_CHECK_WARNING)
+        patch = self._applied_by_patch(manifest, user, analysis.namespaces, (), key)
+        return {"allowed": True, "warnings": warnings, **_patch_fields(patch)}
+
+    def _applied_by_patch(
+        self, manifest: Json, user: Impersonation, namespaces: tuple[str, ...], scenarios: Sequence[Json], key: str
+    ) -> list[Json]:
+        """Return a JSON Patch that records the user of a resource, which must have the spec that will be stored."""
+        now_ms = int(self._clock.wall() * 1000)
+        uid = manifest["metadata"].get("uid") or ""
+        record = AppliedByRecord(user, namespaces, hash_scenarios(scenarios), now_ms, uid)
+        return _annotation_patch(manifest, encode_applied_by(record, manifest, key))
 
 
 def _denial(message: str, problems: Sequence[Mapping[str, Any]] = ()) -> Json:

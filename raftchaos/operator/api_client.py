@@ -94,21 +94,22 @@ class ApiServerClient:
         patch_type = "strategic-merge" if strategic else "merge"
         return await self.request("PATCH", path, body, f"application/{patch_type}-patch+json")
 
-    async def patch_experiment(self, resource: Json, patch: Json, *, status: bool = False) -> Json:
-        """Apply `merge_patch` to a ChaosOrchestration, or to its status subresource if `status` is true."""
+    async def patch_resource(self, resource: Json, patch: Json, *, status: bool = False) -> Json:
+        """Apply `merge_patch` to a raftchaos resource, or to its status subresource if `status` is true."""
         metadata = resource["metadata"]
-        path = f"{_collection_path('chaosorchestrations', metadata['namespace'])}/{metadata['name']}"
+        plural = f"{resource['kind'].lower()}s"
+        path = f"{_collection_path(plural, metadata['namespace'])}/{metadata['name']}"
         if status:
             path += "/status"
         return await self.merge_patch(path, resource, patch)
 
     async def create_event(self, resource: Json, reason: str, message: str, *, warning: bool, now: str) -> None:
-        """Create a Kubernetes Event for a ChaosOrchestration. `now` is an RFC 3339 timestamp."""
+        """Create a Kubernetes Event for a raftchaos resource. `now` is an RFC 3339 timestamp."""
         metadata = resource["metadata"]
         reference = {key: metadata[key] for key in ("name", "namespace", "uid", "resourceVersion")}
         body = {
             "metadata": {"generateName": f"{metadata['name']}.", "namespace": metadata["namespace"]},
-            "involvedObject": {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", **reference},
+            "involvedObject": {"apiVersion": API_VERSION, "kind": resource["kind"], **reference},
             "type": "Warning" if warning else "Normal",
             "reason": reason,
             "message": shorten_message(message, _MAX_EVENT_MESSAGE_LENGTH),

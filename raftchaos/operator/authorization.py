@@ -178,6 +178,30 @@ class ExperimentAuthorizer:
         await self.check_namespaces(None, namespace, analysis.namespaces)
         return Impersonation(allowed_namespace=namespace, protected_namespaces=self._protected_namespaces)
 
+    async def authorize_suite(self, manifest: Json, namespaces: Collection[str]) -> Impersonation:
+        """Check that a ChaosSuite may be saved, and return the identity under which the peers must run all its tasks.
+
+        The suite of an unknown user is refused even within its own namespace, because the right to create a suite does
+        not prove the right to create experiments.
+
+        Args:
+            namespaces: The namespaces that the suite affects.
+
+        Raises:
+            Refused: The user is unknown, or lacks a required right.
+            ApiServerFailed: The rights could not be checked.
+        """
+        if self._get_key is None:
+            return Impersonation(protected_namespaces=self._protected_namespaces)
+        record = verify_applied_by(manifest, self._get_key())
+        if record is None:
+            raise Refused(
+                "it is unknown who applied the suite, because no operator reviewed it at the time",
+                hint=RunCommand("apply it again", "kubectl replace --force -f FILE"),
+            )
+        await self.check_namespaces(record.user, manifest["metadata"]["namespace"], namespaces)
+        return replace(record.user, protected_namespaces=self._protected_namespaces)
+
     async def reauthorize(self, manifest: Json) -> None:
         """Raise Refused if the user who applied a resource has lost a required right. May raise ApiServerFailed."""
         record = verify_applied_by(manifest, self._get_key()) if self._get_key is not None else None

@@ -38,7 +38,7 @@ from raftchaos.experiments.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.documents import format_refusal, prepare_submission, to_document
-from raftchaos.operator.informer import ExperimentInformer
+from raftchaos.operator.informer import Informer
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.metrics import OperatorMetrics
 from raftchaos.operator.policy import OperatorPolicy
@@ -51,6 +51,7 @@ from raftchaos.operator.reconcile import (
     ReconcileAction,
     next_action,
 )
+from raftchaos.operator.resource import CustomResource
 from raftchaos.operator.schedules import SCHEDULE_POLL_SECONDS, ScheduleReconciler
 from raftchaos.operator.status import ResourcePhase, ResourceStatus, format_timestamp
 from raftchaos.verdicts.results.tasks import TaskRow
@@ -83,6 +84,22 @@ _NO_QUORUM_MESSAGE: Final = "the raftchaos cluster is unreachable or has no quor
 log = logging.getLogger(__name__)
 
 
+def describe_outage(error: RaftchaosError) -> str:
+    """Return the message for the status of a resource that waits because the cluster has failed with an error."""
+    return _NO_QUORUM_MESSAGE if isinstance(error, _TRANSIENT_ERRORS) else str(error)
+
+
+async def emit_event(
+    server: ApiServerClient, resource: CustomResource, reason: str, message: str, *, warning: bool, now: float
+) -> None:
+    """Log a message and create a Kubernetes Event. Events are informational, so a failure is only logged."""
+    log.info("%s: %s: %s", resource.display_name, reason, message)
+    try:
+        await server.create_event(resource.manifest, reason, message, warning=warning, now=format_timestamp(now))
+    except ApiServerFailed as error:
+        log.warning("%s: could not record an event: %s", resource.display_name, error)
+
+
 class ExperimentController:
     """Submits experiments from Kubernetes to the cluster, and copies their progress into each resource's status.
 
@@ -94,7 +111,7 @@ class ExperimentController:
         server: ApiServerClient,
         client: Client,
         clock: Clock,
-        informer: ExperimentInformer,
+        informer: Informer[ExperimentResource],
         metrics: OperatorMetrics,
         *,
         is_leader: Callable[[], bool] = lambda: True,
@@ -159,7 +176,7 @@ class ExperimentController:
             except RaftchaosError as error:
                 self._cluster_errors.report("cluster", str(error))
                 self._metrics.record_error(error.spec.code)
-                self._outage_message = _NO_QUORUM_MESSAGE if isinstance(error, _TRANSIENT_ERRORS) else str(error)
+                self._outage_message = describe_outage(error)
         async with asyncio.TaskGroup() as group:
             for resource, action in due_actions:
                 group.create_task(self._reconcile(resource, action, tasks))
@@ -426,20 +443,14 @@ class ExperimentController:
         return updated_resource
 
     async def _emit_event(self, resource: ExperimentResource, reason: str, message: str, *, warning: bool) -> None:
-        """Log a message and create a Kubernetes Event. Events are informational, so a failure is only logged."""
-        log.info("%s: %s: %s", resource.display_name, reason, message)
-        try:
-            now = format_timestamp(self._clock.wall())
-            await self._server.create_event(resource.manifest, reason, message, warning=warning, now=now)
-        except ApiServerFailed as error:
-            log.warning("%s: could not record an event: %s", resource.display_name, error)
+        await emit_event(self._server, resource, reason, message, warning=warning, now=self._clock.wall())
 
     async def _patch(
         self, resource: ExperimentResource, patch: dict[str, Any], *, status: bool = False
     ) -> ExperimentResource:
         """Patch a resource, and put the updated version into the informer's cache."""
         updated_resource = ExperimentResource(
-            await self._server.patch_experiment(resource.manifest, patch, status=status)
+            await self._server.patch_resource(resource.manifest, patch, status=status)
         )
         self._informer.update(updated_resource)
         return updated_resource

@@ -1,17 +1,20 @@
-"""The CustomResourceDefinitions of ChaosOrchestration and ChaosScenario, generated from the document models."""
+"""The CustomResourceDefinitions of ChaosOrchestration, ChaosScenario and ChaosSuite, generated from their models."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from typing import Final
 
 import yaml
 
+from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.json_schema import Json, schema_of
 from raftchaos.common.schema.names import NAME_PATTERN, NAME_RULE
-from raftchaos.experiments.spec.documents import API_VERSION, ChaosOrchestration, ChaosScenario
+from raftchaos.experiments.spec.documents import API_VERSION, ChaosOrchestration, ChaosScenario, ChaosSuite
 from raftchaos.operator.schema import CelRules, to_structural_schema
 from raftchaos.operator.status import ResourceStatus
+from raftchaos.operator.suite_status import SuiteStatus
 
 GROUP, _, VERSION = API_VERSION.partition("/")
 
@@ -84,21 +87,38 @@ _PRINTER_COLUMNS: Final = {
     "Why": ("string", ".status.message", 1),
 }
 """The type, JSONPath and priority of each column of `kubectl get`. Priority 1 appears only with `-o wide`."""
+_SUITE_PRINTER_COLUMNS: Final = {
+    "Phase": ("string", ".status.phase", 0),
+    "Next": ("string", ".status.nextRunTime", 0),  # The type `date` shows an age, which a future time does not have.
+    "Last": ("date", ".status.lastRun.endTime", 0),
+    "Passed": ("integer", ".status.lastRun.passed", 0),
+    "Failed": ("integer", ".status.lastRun.failed", 0),
+    "Of": ("integer", ".status.lastRun.applicable", 0),
+    "Untested": ("integer", ".status.lastRun.untested", 0),
+    "Suite": ("string", ".status.suite", 1),
+    "Why": ("string", ".status.message", 1),
+}
 
 
 def build_crds() -> list[Json]:
-    """Return the definitions of ChaosOrchestration and ChaosScenario."""
+    """Return the definitions of ChaosOrchestration, ChaosScenario and ChaosSuite."""
     orchestration = _build_crd(ChaosOrchestration, ["chaos"], [_VALID_NAME_RULE, _IMMUTABLE_SPEC_RULE])
     version = orchestration["spec"]["versions"][0]
-    version["schema"]["openAPIV3Schema"]["properties"]["status"] = to_structural_schema(schema_of(ResourceStatus), {})
+    _add_status(version, ResourceStatus, _PRINTER_COLUMNS)
     # An objective supplies the required fields of its probe, so a rule checks them instead.
     del version["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["steadyState"]["items"]["required"]
+    suite = _build_crd(ChaosSuite, [], [_VALID_NAME_RULE])
+    _add_status(suite["spec"]["versions"][0], SuiteStatus, _SUITE_PRINTER_COLUMNS)
+    return [orchestration, _build_crd(ChaosScenario, [], [_VALID_NAME_RULE]), suite]
+
+
+def _add_status(version: Json, model: type[SpecModel], columns: Mapping[str, tuple[str, str, int]]) -> None:
+    version["schema"]["openAPIV3Schema"]["properties"]["status"] = to_structural_schema(schema_of(model), {})
     version["subresources"] = {"status": {}}
     version["additionalPrinterColumns"] = [
         {"name": name, "type": type_, "jsonPath": path, "priority": priority}
-        for name, (type_, path, priority) in _PRINTER_COLUMNS.items()
+        for name, (type_, path, priority) in columns.items()
     ]
-    return [orchestration, _build_crd(ChaosScenario, [], [_VALID_NAME_RULE])]
 
 
 def as_yaml(documents: list[Json]) -> str:
@@ -109,7 +129,7 @@ def as_yaml(documents: list[Json]) -> str:
 
 
 def _build_crd(
-    model: type[ChaosOrchestration] | type[ChaosScenario], short_names: list[str], rules: list[dict[str, str]]
+    model: type[ChaosOrchestration | ChaosScenario | ChaosSuite], short_names: list[str], rules: list[dict[str, str]]
 ) -> Json:
     kind = model.__name__
     spec = schema_of(model)["properties"]["spec"]

@@ -32,6 +32,34 @@ def to_document(kind: str, manifest: Mapping[str, Any]) -> Json:
     }
 
 
+def to_suite_document(manifest: Mapping[str, Any], policy: OperatorPolicy) -> Json:
+    """Convert a ChaosSuite resource to a document in which each experiment is what it would be as a resource itself.
+
+    The suite does not have to be valid. Whatever is malformed is left as it is, for validation to report.
+    """
+    document = to_document("ChaosSuite", manifest)
+    match manifest["spec"]:
+        case {"experiments": [*members]}:
+            members = [_as_resource(member, manifest["metadata"]["namespace"], policy) for member in members]
+            document["spec"] = {**manifest["spec"], "experiments": members}
+    return document
+
+
+def _as_resource(member: Any, namespace: str, policy: OperatorPolicy) -> Any:
+    """Return a document of a suite with a default namespace, the mark of a resource, and the policy's limits."""
+    match member:
+        case {"metadata": {**metadata}, "spec": {}}:
+            annotations = metadata.get("annotations") or {}
+            if isinstance(annotations, Mapping):
+                annotations = {**annotations, RESOURCE_ANNOTATION: "true"}
+            metadata |= {"namespace": metadata.get("namespace") or namespace, "annotations": annotations}
+            if member.get("kind") == "ChaosOrchestration":
+                return {**member, "metadata": metadata, "spec": policy.apply_limits(member["spec"])}
+            return {**member, "metadata": metadata}
+        case _:
+            return member
+
+
 def format_refusal(error: RaftchaosError) -> str:
     """Return the reason for a refusal as one line. Append the error's hint unless it is only a generic one."""
     parts = [line.strip() for line in error.message.splitlines()]

@@ -18,13 +18,15 @@ from raftchaos.operator.admission import AdmissionWebhook
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.controller import ExperimentController
-from raftchaos.operator.informer import ExperimentInformer
+from raftchaos.operator.informer import Informer
 from raftchaos.operator.leader_election import LeaderElection
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.metrics import OperatorMetrics
 from raftchaos.operator.objectives import DiscoveryReconciler, ObjectiveReconciler, keep_reconciled
 from raftchaos.operator.policy import OperatorPolicy
+from raftchaos.operator.reconcile import ExperimentResource
 from raftchaos.operator.server import serve_https
+from raftchaos.operator.suite_controller import SuiteController, SuiteResource
 from raftchaos.operator.validation import check_policy
 from raftchaos.operator.webhook_config import WebhookRegistrar
 
@@ -87,8 +89,10 @@ async def _run_components(
     clock = SystemClock()
     error_log = DeduplicatingErrorLog()
     metrics = OperatorMetrics()
-    informer = ExperimentInformer(server, settings.namespaces, error_log, metrics.record_watch_event)
-    coroutines = [informer.run()]
+    informer = Informer(ExperimentResource, server, settings.namespaces, error_log, metrics.record_watch_event)
+    # Readiness does not depend on the suites, since an upgrade with Helm may have left out their definition.
+    suite_informer = Informer(SuiteResource, server, settings.namespaces, error_log, metrics.record_watch_event)
+    coroutines = [informer.run(), suite_informer.run()]
     is_leader = _always_leader
     if (settings.account / _NAMESPACE_FILE).exists():
         namespace = (settings.account / _NAMESPACE_FILE).read_text().strip()
@@ -103,14 +107,24 @@ async def _run_components(
         authorizer = ExperimentAuthorizer(server, settings.policy.protected_namespaces, lambda: registrar.key)
         admission = AdmissionWebhook(server, settings.policy, authorizer, clock)
         # The first validation takes seconds. Warm up with an empty spec, so that no user has to wait that long.
-        await check_policy("", settings.policy, {}, "", "")
+        await check_policy("", settings.policy, settings.policy.apply_limits({}), "", "")
         http_server = serve_https(settings.listen, registrar, admission, metrics, informer.has_synced)
         await exit_stack.enter_async_context(http_server)
         coroutines.append(registrar.run())
     controller = ExperimentController(
         server, client, clock, informer, metrics, is_leader=is_leader, policy=settings.policy, authorizer=authorizer
     )
-    coroutines.append(controller.run())
+    suite_controller = SuiteController(
+        server,
+        client,
+        clock,
+        suite_informer,
+        metrics,
+        is_leader=is_leader,
+        policy=settings.policy,
+        authorizer=authorizer,
+    )
+    coroutines += [controller.run(), suite_controller.run()]
     if settings.objectives is not None:
         coroutines.append(keep_reconciled(ObjectiveReconciler(settings.objectives, client), is_leader))
     if settings.discovery is not None:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from raftchaos.common.node_selection import TargetRule
-from raftchaos.common.schema.errors import Origin, Path, Problems
+from raftchaos.common.schema.errors import Origin, Path, Problems, format_value
 from raftchaos.common.schema.names import SYSTEM_NAMESPACES
 from raftchaos.common.schema.violations import ForbiddenByPolicy
 from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
@@ -40,6 +40,8 @@ class OperatorPolicy:
         fill them in.
         """
         safety = spec.get("safety") or {}
+        if not isinstance(safety, Mapping):
+            return dict(spec)  # `check` refuses an expression whose result lacks a limit.
         added_limits = {
             name: maximum for name, maximum in (self.max_blast_radius or {}).items() if safety.get(name) is None
         }
@@ -47,27 +49,31 @@ class OperatorPolicy:
             return dict(spec)
         return {**spec, "safety": {**_SAFETY_DEFAULTS, **safety, **added_limits}}
 
-    def check(self, spec: Spec, namespace: str, origin: Origin, problems: Problems) -> None:
+    def check(self, spec: Spec, namespace: str, origin: Origin, problems: Problems, prefix: Path = ()) -> None:
         """Add each violation of the policy to `problems`.
 
-        The spec does not have to be valid. Template expressions in the spec are evaluated first, so the policy applies
-        to their results. `origin` identifies the document in error messages.
+        The spec is a result of `apply_limits`, and does not have to be valid. Template expressions in the spec are
+        evaluated first, so the policy applies to their results. `origin` and `prefix` locate the document.
         """
         rendered_document, *_ = render_document({"spec": spec}, origin, Problems(), ())
         spec = rendered_document["spec"]
         for path, name in ((("metadata", "namespace"), namespace), *_target_namespaces(spec, ("spec",))):
-            if name in self.protected_namespaces:
-                problems.add(origin, path, f"{name}, which is protected", ForbiddenByPolicy("another namespace"))
+            self.check_namespace(name, origin, problems, (*prefix, *path))
         safety = spec.get("safety")
         for name, maximum in (self.max_blast_radius or {}).items():
             requested_limit = safety.get(name) if isinstance(safety, Mapping) else None
-            if isinstance(requested_limit, int) and requested_limit > maximum:
+            if not isinstance(requested_limit, int) or requested_limit > maximum:
                 problems.add(
                     origin,
-                    ("spec", "safety", name),
-                    str(requested_limit),
+                    (*prefix, "spec", "safety", name),
+                    format_value(requested_limit),
                     ForbiddenByPolicy(f"at most {maximum}, the operator's limit"),
                 )
+
+    def check_namespace(self, namespace: str, origin: Origin, problems: Problems, path: Path) -> None:
+        """Add a violation to `problems` if the namespace that the field at `path` names is protected."""
+        if namespace in self.protected_namespaces:
+            problems.add(origin, path, f"{namespace}, which is protected", ForbiddenByPolicy("another namespace"))
 
 
 def _target_namespaces(section: Spec, path: Path) -> Iterator[tuple[Path, str]]:

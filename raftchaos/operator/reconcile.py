@@ -10,10 +10,11 @@ from dataclasses import dataclass
 from datetime import datetime
 from enum import Enum, auto
 from functools import cached_property
-from typing import Any, Final
+from typing import Final
 
 from msgspec import convert
 
+from raftchaos.operator.resource import CustomResource
 from raftchaos.operator.status import ResourcePhase, ResourceStatus
 
 FINALIZER: Final = "raftchaos.io/revert"
@@ -66,41 +67,15 @@ class ReconcileAction(Enum):
 
 
 @dataclass(frozen=True)
-class ExperimentResource:
+class ExperimentResource(CustomResource):
     """A ChaosOrchestration resource as the API server returned it."""
 
-    manifest: dict[str, Any]
+    plural = "chaosorchestrations"
 
     @cached_property
     def status(self) -> ResourceStatus:
         """The parsed `status` field."""
         return convert(self.manifest.get("status", {}), ResourceStatus)
-
-    @property
-    def metadata(self) -> dict[str, Any]:
-        """The `metadata` field."""
-        metadata: dict[str, Any] = self.manifest["metadata"]
-        return metadata
-
-    @property
-    def uid(self) -> str:
-        """The Kubernetes UID, which is unique even among deleted resources."""
-        return str(self.metadata["uid"])
-
-    @property
-    def version(self) -> tuple[str, str]:
-        """The UID and the resource version, which together identify this state of the resource."""
-        return self.uid, str(self.metadata.get("resourceVersion", ""))
-
-    @property
-    def namespaced_name(self) -> tuple[str, str]:
-        """The namespace and the name."""
-        return str(self.metadata["namespace"]), str(self.metadata["name"])
-
-    @property
-    def display_name(self) -> str:
-        """The resource as `NAMESPACE/NAME`, for messages."""
-        return "/".join(self.namespaced_name)
 
     @property
     def task_id(self) -> str:
@@ -119,11 +94,6 @@ class ExperimentResource:
     def schedule_name(self) -> str:
         """The name of the resource's schedule in the cluster. It ends with a part of the UID, for uniqueness."""
         return f"{self.metadata['name'][:_SCHEDULE_PREFIX_LENGTH].rstrip('.-')}-{self.uid[:_SCHEDULE_SUFFIX_LENGTH]}"
-
-    @property
-    def finalizers(self) -> list[str]:
-        """The names of the finalizers."""
-        return list(self.metadata.get("finalizers", []))
 
     @property
     def annotated_task_id(self) -> str:

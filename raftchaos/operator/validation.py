@@ -1,4 +1,4 @@
-"""Validates and analyzes the experiments and scenarios in Kubernetes resources.
+"""Validates and analyzes the experiments, scenarios and suites in Kubernetes resources.
 
 Any user who may create a resource could write one that takes very long to parse. Parsing therefore runs in worker
 processes (`ValidatorPool`), which are killed if they exceed a time limit. Each caller, a user or a namespace, can have
@@ -12,11 +12,16 @@ from typing import Any, Final
 
 import msgspec
 
+from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.records.record import Record
-from raftchaos.common.schema.errors import Origin, Problems
+from raftchaos.common.schema.errors import Origin, Problems, format_value
+from raftchaos.common.schema.violations import FieldConflict
 from raftchaos.experiments.resolved import ResolvedOrchestration
-from raftchaos.experiments.validation.loader import check_size, parse_submission
+from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.experiments.table_cells import SERVICE_ANNOTATION
+from raftchaos.experiments.validation.loader import check_size, parse_submission, parse_suite
 from raftchaos.experiments.validation.validator_pool import ValidatorPool
+from raftchaos.onboarding.service_restart import restart_experiment
 from raftchaos.operator.policy import OperatorPolicy, Spec, risk_warnings
 
 _ALL_NAMESPACES: Final = ""
@@ -29,7 +34,7 @@ _VALIDATOR_POOL: Final = ValidatorPool(stop_when_idle=False)
 
 
 class ExperimentAnalysis(Record, frozen=True):
-    """The scope and the risks of an experiment."""
+    """The scope and the risks of an experiment, or of a whole suite."""
 
     namespaces: tuple[str, ...]
     """The namespaces that the experiment affects."""
@@ -58,6 +63,17 @@ async def analyze_experiment(
     return await _VALIDATOR_POOL.run_in_worker(caller, ExperimentAnalysis, analyze_in_worker, document, name, scenarios)
 
 
+async def analyze_suite(caller: str, policy: OperatorPolicy, document: Json, name: str) -> ExperimentAnalysis:
+    """Validate the result of `to_suite_document`, check it against the policy, and return its analysis.
+
+    Raises:
+        InvalidDocument: The suite is invalid, or violates the policy.
+    """
+    return await _VALIDATOR_POOL.run_in_worker(
+        caller, ExperimentAnalysis, analyze_suite_in_worker, policy, document, name
+    )
+
+
 async def check_scenario(caller: str, document: object, name: str) -> None:
     """Validate a scenario. Raises `InvalidDocument` if it is invalid."""
     await _VALIDATOR_POOL.validate_scenario(caller, name, document)
@@ -79,6 +95,55 @@ def analyze_in_worker(document: object, name: str, scenarios: Sequence[object]) 
     check_size(len(msgspec.json.encode([document, scenarios])), name)
     experiment = parse_submission(document, name, scenarios)
     return ExperimentAnalysis(_affected_namespaces(experiment), tuple(risk_warnings(experiment)))
+
+
+def analyze_suite_in_worker(policy_data: Mapping[str, Any], document: Json, name: str) -> ExperimentAnalysis:
+    """Do the work of `analyze_suite`."""
+    check_size(len(msgspec.json.encode(document)), name)
+    policy = msgspec.convert(policy_data, OperatorPolicy)
+    own_namespace = document["metadata"]["namespace"]
+    origin = Origin(name)
+    problems = Problems()
+    policy.check_namespace(own_namespace, origin, problems, ("metadata", "namespace"))
+    problems.raise_if_any()
+    suite = parse_suite(document, name).suite
+    experiments = {experiment.name: experiment for experiment in suite.experiments}
+    # Whoever creates a ChaosOrchestration has the right in its namespace. The author of a suite has yet to prove that.
+    namespaces = {own_namespace}
+    for index, member in enumerate(document["spec"]["experiments"]):
+        path = ("spec", "experiments", index)
+        if (namespace := member["metadata"]["namespace"]) != own_namespace:
+            violation = FieldConflict(f"{own_namespace}, the namespace of the suite")
+            problems.add(origin, (*path, "metadata", "namespace"), format_value(namespace), violation)
+        if member["kind"] != "ChaosOrchestration":
+            continue
+        policy.check(member["spec"], own_namespace, origin, problems, path)
+        experiment = experiments.get(member["metadata"]["name"])
+        if experiment is None:
+            violation = FieldConflict("none, because a step's orchestration field does not work in a resource")
+            problems.add(origin, path, "an experiment that is a step of another", violation)
+            continue
+        cell_namespaces = _namespaces_of_cell(suite, experiment)
+        for namespace in sorted(cell_namespaces):
+            policy.check_namespace(namespace, origin, problems, (*path, "metadata", "annotations", SERVICE_ANNOTATION))
+        namespaces |= {*_affected_namespaces(experiment), *cell_namespaces}
+    problems.raise_if_any()
+    risks = {risk for experiment in suite.experiments for risk in risk_warnings(experiment)}
+    return ExperimentAnalysis(tuple(sorted(namespaces)), tuple(sorted(risks)))
+
+
+def _namespaces_of_cell(suite: ResolvedSuite, experiment: ResolvedOrchestration) -> set[str]:
+    """Return the namespaces that a run reaches because of an experiment's cell, whatever its steps target.
+
+    The run compares the namespace of the cell's service with the suite, and may restart that service.
+    """
+    if experiment.cell is None:
+        return set()
+    namespace, separator, _ = experiment.cell.service.partition("/")
+    namespaces = {namespace if separator else _ALL_NAMESPACES}
+    if suite.may_restart_services:
+        namespaces.update(_affected_namespaces(restart_experiment(experiment, others=suite.experiments)))
+    return namespaces
 
 
 def _affected_namespaces(experiment: ResolvedOrchestration) -> tuple[str, ...]:

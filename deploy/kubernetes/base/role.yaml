@@ -7,10 +7,10 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: raftchaos-operator}
 rules:
-  # See experiments; add the finalizer that lets one be deleted only when its faults are off.
-  - {apiGroups: [raftchaos.io], resources: [chaosorchestrations], verbs: [list, watch, patch]}
+  # See experiments and suites; add the finalizer that lets one be deleted only when its faults are off.
+  - {apiGroups: [raftchaos.io], resources: [chaosorchestrations, chaossuites], verbs: [list, watch, patch]}
   # Write what comes of them.
-  - {apiGroups: [raftchaos.io], resources: [chaosorchestrations/status], verbs: [patch]}
+  - {apiGroups: [raftchaos.io], resources: [chaosorchestrations/status, chaossuites/status], verbs: [patch]}
   # Look up the scenarios that their steps name.
   - {apiGroups: [raftchaos.io], resources: [chaosscenarios], verbs: [list]}
   # Ask whether who has applied an experiment may have others in the namespaces that it reaches.

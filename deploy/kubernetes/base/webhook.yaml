@@ -9,7 +9,7 @@ webhooks:
     rules:
       - apiGroups: [raftchaos.io]
         apiVersions: [v1]
-        resources: [chaosorchestrations, chaosscenarios]
+        resources: [chaosorchestrations, chaosscenarios, chaossuites]
         operations: [CREATE, UPDATE]
     failurePolicy: Ignore
     timeoutSeconds: 5

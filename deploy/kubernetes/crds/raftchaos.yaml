@@ -1702,3 +1702,221 @@ spec:
           message: expected a name of at most 63 lower-case letters, digits and inner hyphens
           fieldPath: .metadata.name
           reason: FieldValueForbidden
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: chaossuites.raftchaos.io
+spec:
+  group: raftchaos.io
+  scope: Namespaced
+  names:
+    kind: ChaosSuite
+    listKind: ChaosSuiteList
+    plural: chaossuites
+    singular: chaossuite
+    categories:
+    - raftchaos
+  versions:
+  - name: v1
+    served: true
+    storage: true
+    schema:
+      openAPIV3Schema:
+        type: object
+        description: A set of experiments that the cluster runs one after another, and reports as one table. This is the same
+          document that `raftchaos run` reads from a file.
+        required:
+        - spec
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+            properties:
+              name:
+                type: string
+          spec:
+            description: The experiments, and when they run.
+            type: object
+            properties:
+              description:
+                description: Free text that says what the suite covers.
+                type: string
+                default: ''
+                maxLength: 4096
+              schedule:
+                description: 'When the cluster runs the saved suite: a cron expression, or {cron, at, meanSecondsBetween,
+                  …}. A run that is due while the previous one is unfinished is skipped.'
+                x-kubernetes-preserve-unknown-fields: true
+              windowSeconds:
+                description: Time within which a run ends, in seconds, from a minute to a week; if omitted, there is no limit.
+                  The run then begins with the cells that have changed or waited longest.
+                type: number
+                minimum: 60
+                maximum: 604800.0
+              allow:
+                description: 'Side effects that a run may have besides those of its experiments. restartService: restarts
+                  a service that an experiment has left broken, so that its further experiments can run.'
+                type: array
+                x-kubernetes-list-type: set
+                items:
+                  type: string
+                  enum:
+                  - restartService
+              known:
+                description: The services and links that were tested, left out or excluded on purpose. Any other that runs
+                  is untested, which makes the exit code at least 4. In a folder, the command line reads them from known-services.txt.
+                type: array
+                maxItems: 2000
+                items:
+                  description: A service, or its link to a dependency, on which `init --all` has decided.
+                  type: object
+                  required:
+                  - service
+                  properties:
+                    service:
+                      description: Name of the service, as `raftchaos discover` shows it.
+                      type: string
+                      minLength: 1
+                      maxLength: 320
+                    dependency:
+                      description: Name of a server that the service calls; if omitted, the entry is the service itself.
+                      type: string
+                      minLength: 1
+                      maxLength: 320
+              experiments:
+                description: The ChaosOrchestration documents, and the ChaosScenario documents that they refer to. In a folder,
+                  the command line reads them from the other files.
+                type: array
+                items:
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+          status:
+            description: The state of the suite, mirrored from the raftchaos cluster.
+            type: object
+            properties:
+              phase:
+                description: 'Waiting: the cluster is unavailable. Saved: the cluster has the suite. Refused: it does not,
+                  and will not until the spec changes.'
+                type: string
+                enum:
+                - Waiting
+                - Saved
+                - Refused
+              message:
+                description: Why the suite is waiting, was refused, or does not run.
+                type: string
+              observedGeneration:
+                description: The generation of the spec that was saved or refused.
+                type: integer
+              suite:
+                description: The suite's name in the cluster, for `raftchaos suite show NAME`.
+                type: string
+              nextRunTime:
+                description: When the schedule starts the next run.
+                type: string
+                format: date-time
+              currentRun:
+                description: The ID of the unfinished run, for `raftchaos suite watch RUN`.
+                type: string
+              lastRun:
+                description: The latest run that has finished.
+                type: object
+                required:
+                - id
+                - endTime
+                - exitCode
+                - applicable
+                - passed
+                - failed
+                - newlyFailed
+                - accepted
+                - couldNotTell
+                - notRun
+                - gone
+                - untested
+                properties:
+                  id:
+                    description: The run's ID, for `raftchaos suite show RUN`.
+                    type: string
+                  endTime:
+                    description: When the run ended.
+                    type: string
+                    format: date-time
+                  exitCode:
+                    description: The exit code that `raftchaos run` would have had.
+                    type: integer
+                  applicable:
+                    description: The cells that passed, failed, are accepted, could not tell or did not run.
+                    type: integer
+                  passed:
+                    description: The cells that passed.
+                    type: integer
+                  failed:
+                    description: The cells whose failure is not accepted.
+                    type: integer
+                  newlyFailed:
+                    description: The failed cells that had passed before.
+                    type: integer
+                  accepted:
+                    description: The cells whose failure is accepted.
+                    type: integer
+                  couldNotTell:
+                    description: The cells that lack the evidence for a verdict.
+                    type: integer
+                  notRun:
+                    description: The cells that were skipped or refused.
+                    type: integer
+                  gone:
+                    description: The cells whose service or dependency runs nowhere.
+                    type: integer
+                  untested:
+                    description: The services and links in the tested namespaces that the suite does not know.
+                    type: integer
+        x-kubernetes-validations:
+        - rule: size(self.metadata.name) <= 63 && self.metadata.name.matches('^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$')
+          message: expected a name of at most 63 lower-case letters, digits and inner hyphens
+          fieldPath: .metadata.name
+          reason: FieldValueForbidden
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Phase
+      type: string
+      jsonPath: .status.phase
+      priority: 0
+    - name: Next
+      type: string
+      jsonPath: .status.nextRunTime
+      priority: 0
+    - name: Last
+      type: date
+      jsonPath: .status.lastRun.endTime
+      priority: 0
+    - name: Passed
+      type: integer
+      jsonPath: .status.lastRun.passed
+      priority: 0
+    - name: Failed
+      type: integer
+      jsonPath: .status.lastRun.failed
+      priority: 0
+    - name: Of
+      type: integer
+      jsonPath: .status.lastRun.applicable
+      priority: 0
+    - name: Untested
+      type: integer
+      jsonPath: .status.lastRun.untested
+      priority: 0
+    - name: Suite
+      type: string
+      jsonPath: .status.suite
+      priority: 1
+    - name: Why
+      type: string
+      jsonPath: .status.message
+      priority: 1

@@ -22,6 +22,7 @@ ROOT: Final = Path(__file__).parents[3]
 DEPLOY: Final = ROOT / "deploy" / "kubernetes"
 CUSTOM_API_PATH: Final = "/apis/raftchaos.io/v1"
 RESOURCES: Final = f"{CUSTOM_API_PATH}/namespaces/default/chaosorchestrations"
+SUITES: Final = f"{CUSTOM_API_PATH}/namespaces/default/chaossuites"
 
 _MERGE_PATCH_TYPE: Final = "application/merge-patch+json"
 
@@ -96,6 +97,7 @@ class KubernetesApi:
                 document["webhooks"][0]["clientConfig"] = {"url": f"https://127.0.0.1:{self.webhook}/admission"}
             self.create(document)
         wait_until(lambda: self.get(f"{CUSTOM_API_PATH}/chaosorchestrations"), 60, "the resources are served")
+        wait_until(lambda: self.get(SUITES), 60, "the suites are served")
 
     def restart(self) -> None:
         """Send SIGKILL to the API server, start it again, and wait until it is ready."""

@@ -9,11 +9,13 @@ import os
 import ssl
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from tests.support.processes.cluster_driver import Shop, wait_until
-from tests.support.real_kubernetes.api_server import RESOURCES, KubernetesApi
+from tests.support.real_kubernetes.api_server import RESOURCES, SUITES, KubernetesApi
 from tests.support.real_kubernetes.control_plane import program
 
 Json = dict[str, Any]
@@ -102,6 +104,23 @@ class OperatorDriver:
         metadata = {"name": name, "annotations": annotations or {}}
         return self.api.create(experiment_resource(metadata, {"steps": [step], **spec}))  # type: ignore[no-any-return]
 
+    def apply_suite(self, name: str, *, seconds: float = 2, **spec: Any) -> Json:
+        """Create a suite with one cell, which adds latency to the proxy."""
+        resource: Json = self.api.create(suite_resource(name, seconds=seconds, **spec))
+        return resource
+
+    def wait_for_suite(self, name: str, is_reached: Callable[[Json], object], seconds: float = 60) -> Json:
+        """Wait until the status of a suite resource meets a condition, and return the status."""
+
+        def status() -> Json:
+            return dict(self.api.get(f"{SUITES}/{name}").get("status", {}))
+
+        try:
+            wait_until(lambda: is_reached(status()), seconds, f"the suite {name} has the status", 0.3)
+        except AssertionError as error:
+            raise AssertionError(f"{error}\n{status()}\n{self.log.read_text()[-3000:]}") from None
+        return status()
+
     def read(self, name: str) -> Json:
         """Return the current state of an experiment resource."""
         resource: Json = self.api.get(f"{RESOURCES}/{name}")
@@ -131,6 +150,15 @@ class OperatorDriver:
     def gone(self, name: str) -> bool:
         """Return whether the resource no longer exists."""
         return all(item["metadata"]["name"] != name for item in self.api.get(RESOURCES)["items"])
+
+
+def suite_resource(name: str, *, seconds: float = 2, **spec: Any) -> Json:
+    """Return a suite with one cell, which adds latency to the proxy."""
+    parameters = {"proxy": "web", "latencyMs": 40}
+    step = {"name": "slow", "scenario": "latency", "durationSeconds": seconds, "parameters": parameters}
+    metadata = {"name": "shop-web-slow", "annotations": CellPosition("shop", "web", FaultKind.SLOW).to_annotations()}
+    experiment = experiment_resource(metadata, {"steps": [step]})
+    return {**experiment_resource({"name": name}, {"experiments": [experiment], **spec}), "kind": "ChaosSuite"}
 
 
 def experiment_resource(metadata: Json, spec: Json) -> Json:

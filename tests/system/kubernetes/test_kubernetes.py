@@ -206,6 +206,8 @@ def test_the_role_grants_what_the_operator_has_used_and_nothing_more(operator: O
     # The audit log covers the tests above, so this one passes only if they have run.
     operator.apply("granted")
     operator.wait("granted", "Completed")
+    operator.apply_suite("granted")
+    operator.wait_for_suite("granted", lambda status: status.get("phase") == "Saved")
     assert operator.api.used_by_operator() == granted_permissions(map(operator.api.get, ROLES))
 
 

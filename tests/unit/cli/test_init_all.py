@@ -9,6 +9,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
+import yaml
+from msgspec import to_builtins
+from msgspec.structs import replace
 
 from raftchaos.cli.init import all_services
 from raftchaos.common.system.generated_files import MANIFEST_NAME
@@ -16,10 +19,14 @@ from raftchaos.experiments.files.folder import read_folder
 from raftchaos.experiments.files.loading import load_user_files
 from raftchaos.experiments.suites import SavedSuite, SystemPart
 from raftchaos.experiments.validation.loader import parse_suite
+from raftchaos.faults.results.service_map import ServiceKind
 from raftchaos.onboarding.comparison import compare_suite
 from raftchaos.onboarding.service_experiments import PlannedExperiment, plan_experiments
 from raftchaos.onboarding.service_plan import ServicePlan
 from raftchaos.onboarding.suite_document import folder_suite
+from raftchaos.operator.documents import to_suite_document
+from raftchaos.operator.policy import OperatorPolicy
+from raftchaos.operator.validation import analyze_suite_in_worker
 from raftchaos.probes.spec.resolved import ProbePhase
 from tests.support.cli import CliResult
 from tests.support.service_maps import map_of_links
@@ -173,3 +180,29 @@ def test_options_change_existing_experiments_only_by_force(project: Project) -> 
     assert project.files() == before
     project.init("--optional db --force")
     assert all("keep working" in text for text in project.files("*-slow.yaml").values())
+
+
+def test_the_folder_of_a_namespace_becomes_a_resource_that_needs_no_other_rights(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    service_map = map_of_links("shop/web shop/db")
+    workloads = tuple(replace(service, kind=ServiceKind.WORKLOAD) for service in service_map.services)
+    monkeypatch.setattr(all_services, "discover_services", lambda *_: replace(service_map, services=workloads))
+    project.init("--allow restartService")
+    resource = yaml.safe_load(project.raftchaos("operator", "suite", str(project.folder)).out)
+    assert parse_suite(resource, "resource") == project.suite()
+    resource["metadata"]["namespace"] = "shop"
+    policy = OperatorPolicy(max_blast_radius={"maxPods": 2})
+    analysis = analyze_suite_in_worker(to_builtins(policy), to_suite_document(resource, policy), "chaos")
+    assert analysis.namespaces == ("shop",)
+
+
+def test_a_resource_gets_no_value_from_the_environment(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    project.init()
+    file, text = project.files("*-slow.yaml").popitem()
+    document = yaml.safe_load(text)
+    document["spec"]["variables"] = {"key": {"fromEnvironment": "SHOP_KEY", "default": "none"}}
+    file.write_text(yaml.safe_dump(document))
+    monkeypatch.setenv("SHOP_KEY", "hunter2")
+    result = project.raftchaos("operator", "suite", str(project.folder))
+    assert (result.code, "hunter2" in result.out) == (0, False)

@@ -21,7 +21,7 @@ from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.statuses import ConcurrencyPolicy
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.controller import ExperimentController
-from raftchaos.operator.informer import ExperimentInformer
+from raftchaos.operator.informer import Informer
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.metrics import OperatorMetrics
 from raftchaos.operator.policy import OperatorPolicy
@@ -51,7 +51,7 @@ class FakeApiServer(ApiServerClient):
         await asyncio.Event().wait()
         yield "", {}
 
-    async def patch_experiment(self, resource: Json, change: Json, *, status: bool = False) -> Json:
+    async def patch_resource(self, resource: Json, change: Json, *, status: bool = False) -> Json:
         self.resource = {**resource, **change}
         return self.resource
 
@@ -67,10 +67,10 @@ DELETED = {**METADATA, "resourceVersion": "2", "deletionTimestamp": "2027-01-15T
 
 
 @asynccontextmanager
-async def running_operator(server: FakeApiServer, clock: Clock) -> AsyncIterator[ExperimentInformer]:
+async def running_operator(server: FakeApiServer, clock: Clock) -> AsyncIterator[Informer[ExperimentResource]]:
     """Run an operator that reconciles the resource of this server."""
     metrics = OperatorMetrics()
-    experiments = ExperimentInformer(server, (), DeduplicatingErrorLog(), metrics.record_watch_event)
+    experiments = Informer(ExperimentResource, server, (), DeduplicatingErrorLog(), metrics.record_watch_event)
     operator = ExperimentController(server, Client(["127.0.0.1:1"]), clock, experiments, metrics)
     running = asyncio.gather(experiments.run(), operator.run())
     yield experiments

@@ -1,0 +1,232 @@
+"""The reconciliation loop for ChaosSuite resources.
+
+"The cluster" means the raftchaos peers, which store each suite and run it. They have the suite of a resource only while
+its current spec is accepted, so a refused change also removes the earlier suite.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property
+from typing import Final
+
+from msgspec import convert, to_builtins
+from msgspec.structs import replace
+
+from raftchaos.client.api_client import Client
+from raftchaos.client.messages.suites import SuiteView
+from raftchaos.common import limits
+from raftchaos.common.errors import (
+    ApiServerFailed,
+    InvalidDocument,
+    NotFound,
+    RaftchaosError,
+    Refused,
+    TooLarge,
+    UsageError,
+)
+from raftchaos.common.network.kubernetes import Json
+from raftchaos.common.system.clock import Clock
+from raftchaos.operator.api_client import ApiServerClient
+from raftchaos.operator.authorization import ExperimentAuthorizer
+from raftchaos.operator.controller import describe_outage, emit_event
+from raftchaos.operator.documents import format_refusal, to_suite_document
+from raftchaos.operator.informer import Informer
+from raftchaos.operator.log_dedup import DeduplicatingErrorLog
+from raftchaos.operator.metrics import OperatorMetrics
+from raftchaos.operator.policy import OperatorPolicy
+from raftchaos.operator.reconcile import FINALIZER
+from raftchaos.operator.resource import CustomResource
+from raftchaos.operator.schedules import SCHEDULE_POLL_SECONDS
+from raftchaos.operator.suite_status import SuiteStatus, status_of_saved
+from raftchaos.operator.validation import analyze_suite
+
+_DELETION_POLL_SECONDS: Final = 1.0
+"""`kubectl delete` waits for the end of the suite's run, so that is polled more often than a schedule."""
+_STALE_RESOURCE_STATUSES: Final = (404, 409)
+"""The API server's responses to a patch of a resource that was deleted or changed meanwhile."""
+
+
+class SuiteResource(CustomResource):
+    """A ChaosSuite resource as the API server returned it."""
+
+    plural = "chaossuites"
+
+    @cached_property
+    def status(self) -> SuiteStatus:
+        """The parsed `status` field."""
+        return convert(self.manifest.get("status", {}), SuiteStatus)
+
+    @property
+    def suite_name(self) -> str:
+        """The name of the suite in the cluster. It ends with the UID, so that no author can choose another suite's."""
+        prefix_length = limits.MAX_NAME_LENGTH - len(self.uid) - 1
+        return f"{self.metadata['name'][:prefix_length].rstrip('.-')}-{self.uid}"
+
+    @property
+    def is_deleted(self) -> bool:
+        """Whether Kubernetes waits only for the finalizers."""
+        return bool(self.metadata.get("deletionTimestamp"))
+
+    @property
+    def is_spec_observed(self) -> bool:
+        """Whether the status is about the current spec."""
+        return bool(self.status.observed_generation == self.metadata["generation"])
+
+    @property
+    def needs_action(self) -> bool:
+        """Whether there is anything to save, to mirror or to delete."""
+        if self.is_deleted:
+            return FINALIZER in self.finalizers
+        return not (self.is_spec_observed and self.status.phase == "Refused")
+
+
+class SuiteController:
+    """Makes the cluster's suites match their resources, while `is_leader` returns true."""
+
+    def __init__(
+        self,
+        server: ApiServerClient,
+        client: Client,
+        clock: Clock,
+        informer: Informer[SuiteResource],
+        metrics: OperatorMetrics,
+        *,
+        is_leader: Callable[[], bool],
+        policy: OperatorPolicy,
+        authorizer: ExperimentAuthorizer,
+    ) -> None:
+        self._server = server
+        self._client = client
+        self._clock = clock
+        self._informer = informer
+        self._metrics = metrics
+        self._is_leader = is_leader
+        self._policy = policy
+        self._authorizer = authorizer
+        self._errors = DeduplicatingErrorLog()
+        self._caller_name: str | None = None
+
+    async def run(self) -> None:
+        """Reconcile the resources after each change and at intervals, until this coroutine is cancelled."""
+        while True:
+            self._informer.changed.clear()
+            resources = [resource for resource in self._informer.resources if resource.needs_action]
+            self._errors.retain_only({resource.uid for resource in resources})
+            for resource in resources:
+                if self._is_leader():
+                    await self.reconcile(resource)
+            is_deleting = any(resource.is_deleted for resource in resources)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_DELETION_POLL_SECONDS if is_deleting else SCHEDULE_POLL_SECONDS):
+                    await self._informer.changed.wait()
+
+    async def reconcile(self, resource: SuiteResource) -> None:
+        """Take the next step for a resource. After a failure, the resource still calls for that step."""
+        started_at = self._clock.boot()
+        try:
+            if await self._check_cluster(resource):
+                await (self._delete(resource) if resource.is_deleted else self._sync(resource))
+            self._errors.report(resource.uid, "")
+        except RaftchaosError as error:
+            if isinstance(error, ApiServerFailed) and error.status in _STALE_RESOURCE_STATUSES:
+                return  # The informer will report the change.
+            self._metrics.record_error(error.spec.code)
+            if self._errors.report(resource.uid, f"{resource.display_name}: {error}"):
+                await self._emit_event(resource, "Retrying", str(error), warning=True)
+        finally:
+            self._metrics.record_reconciliation(self._clock.boot() - started_at)
+
+    async def _check_cluster(self, resource: SuiteResource) -> bool:
+        """Return whether the cluster has a quorum, and say so in the status if not. Later reads see all its writes."""
+        try:
+            await self._client.status(strong=True, other_nodes=False)
+        except RaftchaosError as error:
+            self._metrics.record_error(error.spec.code)
+            await self._write_status(
+                resource, replace(resource.status, phase="Waiting", message=describe_outage(error))
+            )
+            return False
+        return True
+
+    async def _sync(self, resource: SuiteResource) -> None:
+        """Save or remove the suite, and mirror it. The finalizer comes first, so the suite cannot outlive it."""
+        if FINALIZER not in resource.finalizers:
+            resource = await self._patch(resource, {"metadata": {"finalizers": [*resource.finalizers, FINALIZER]}})
+        generation = resource.metadata["generation"]
+        try:
+            suite = await self._current_suite(resource) or await self._save(resource)
+        except (InvalidDocument, Refused, TooLarge, UsageError) as error:
+            await self._withdraw(resource, "its resource in Kubernetes was refused")
+            status = SuiteStatus(phase="Refused", message=format_refusal(error), observed_generation=generation)
+        else:
+            status = status_of_saved(await self._take_ownership(suite), generation)
+        await self._write_status(resource, status)
+
+    async def _current_suite(self, resource: SuiteResource) -> SuiteView | None:
+        """Return the suite of the current spec, or None if the cluster has never had it, or has lost it.
+
+        Raises:
+            Refused: The user who applied the resource has lost a required right.
+        """
+        if not resource.is_spec_observed or resource.status.suite != resource.suite_name:
+            return None
+        await self._authorizer.reauthorize(resource.manifest)
+        try:
+            suite = await self._client.suite(resource.suite_name)
+        except NotFound:
+            return None
+        return None if suite.missing_secrets else suite
+
+    async def _save(self, resource: SuiteResource) -> SuiteView:
+        namespace, name = resource.namespaced_name
+        document = to_suite_document(resource.manifest, self._policy)
+        analysis = await analyze_suite(namespace, self._policy, document, name)
+        impersonation = await self._authorizer.authorize_suite(resource.manifest, analysis.namespaces)
+        document["metadata"]["name"] = resource.suite_name
+        return await self._client.save_suite(document, impersonation=impersonation, may_replace=True)
+
+    async def _take_ownership(self, suite: SuiteView) -> SuiteView:
+        """Make the operator the owner of an active schedule, which would otherwise end with its owner's token."""
+        if suite.schedule is None or suite.schedule.suspended:
+            return suite
+        if self._caller_name is None:
+            self._caller_name = (await self._client.session()).name
+        return suite if suite.schedule.owner == self._caller_name else await self._client.resume_suite(suite.name)
+
+    async def _delete(self, resource: SuiteResource) -> None:
+        if await self._withdraw(resource, "its resource in Kubernetes was deleted"):
+            finalizers = [name for name in resource.finalizers if name != FINALIZER]
+            await self._patch(resource, {"metadata": {"finalizers": finalizers}})
+
+    async def _withdraw(self, resource: SuiteResource, reason: str) -> bool:
+        """Remove the suite, so that no run can start, and then cancel its runs. Return whether all have finished."""
+        with suppress(NotFound):
+            await self._client.remove_suite(resource.suite_name)
+        unfinished_runs = [run for run in await self._client.suite_runs(resource.suite_name) if run.ended_ms is None]
+        for run in unfinished_runs:
+            await self._client.cancel_suite_run(run.id, reason=reason)
+        return not unfinished_runs
+
+    async def _write_status(self, resource: SuiteResource, status: SuiteStatus) -> None:
+        """Write a status that has changed, and emit an event for a new phase and for a run that has finished."""
+        old_status = resource.status
+        if status == old_status:
+            return
+        await self._patch(resource, {"status": to_builtins(status)}, status=True)
+        if status.phase is not None and status.phase != old_status.phase:
+            message = status.message or f"suite {status.suite}"
+            await self._emit_event(resource, status.phase, message, warning=status.phase == "Refused")
+        if (run := status.last_run) is not None and run != old_status.last_run:
+            message = f"run {run.id}: {run.passed} of {run.applicable} cells passed, exit code {run.exit_code}"
+            await self._emit_event(resource, "RunFinished", message, warning=run.exit_code != 0)
+
+    async def _emit_event(self, resource: SuiteResource, reason: str, message: str, *, warning: bool) -> None:
+        await emit_event(self._server, resource, reason, message, warning=warning, now=self._clock.wall())
+
+    async def _patch(self, resource: SuiteResource, patch: Json, *, status: bool = False) -> SuiteResource:
+        updated_resource = SuiteResource(await self._server.patch_resource(resource.manifest, patch, status=status))
+        self._informer.update(updated_resource)
+        return updated_resource

@@ -1,0 +1,92 @@
+"""The `status` of a ChaosSuite resource, which mirrors the schedule and the runs of its suite.
+
+It has counts but no names of services, because its readers may have no access to other namespaces. The docstrings and
+field descriptions of the models appear in the CustomResourceDefinition.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from raftchaos.client.messages.suites import SuiteRunRow, SuiteScheduleView, SuiteView
+from raftchaos.common.schema.base import SpecModel
+from raftchaos.operator.status import Timestamp, format_timestamp
+
+
+class LastRun(SpecModel):
+    """The result of a finished run."""
+
+    id: Annotated[str, "The run's ID, for `raftchaos suite show RUN`."]
+    end_time: Annotated[Timestamp, "When the run ended."]
+    exit_code: Annotated[int, "The exit code that `raftchaos run` would have had."]
+    applicable: Annotated[int, "The cells that passed, failed, are accepted, could not tell or did not run."]
+    passed: Annotated[int, "The cells that passed."]
+    failed: Annotated[int, "The cells whose failure is not accepted."]
+    newly_failed: Annotated[int, "The failed cells that had passed before."]
+    accepted: Annotated[int, "The cells whose failure is accepted."]
+    could_not_tell: Annotated[int, "The cells that lack the evidence for a verdict."]
+    not_run: Annotated[int, "The cells that were skipped or refused."]
+    gone: Annotated[int, "The cells whose service or dependency runs nowhere."]
+    untested: Annotated[int, "The services and links in the tested namespaces that the suite does not know."]
+
+
+class SuiteStatus(SpecModel):
+    """The state of the suite, mirrored from the raftchaos cluster."""
+
+    phase: Annotated[
+        Literal["Waiting", "Saved", "Refused"] | None,
+        "Waiting: the cluster is unavailable. Saved: the cluster has the suite. Refused: it does not, and will not "
+        "until the spec changes.",
+    ] = None
+    message: Annotated[str | None, "Why the suite is waiting, was refused, or does not run."] = None
+    observed_generation: Annotated[int | None, "The generation of the spec that was saved or refused."] = None
+    suite: Annotated[str | None, "The suite's name in the cluster, for `raftchaos suite show NAME`."] = None
+    next_run_time: Annotated[Timestamp | None, "When the schedule starts the next run."] = None
+    current_run: Annotated[str | None, "The ID of the unfinished run, for `raftchaos suite watch RUN`."] = None
+    last_run: Annotated[LastRun | None, "The latest run that has finished."] = None
+
+
+def status_of_saved(suite: SuiteView, generation: int) -> SuiteStatus:
+    """Return the status of a resource whose spec of this generation the cluster has saved."""
+    upcoming_ms = suite.schedule.upcoming_ms if suite.schedule else ()
+    unfinished_ids = [run.id for run in suite.runs if run.ended_ms is None]
+    return SuiteStatus(
+        phase="Saved",
+        message=_describe_obstacle(suite.schedule),
+        observed_generation=generation,
+        suite=suite.name,
+        next_run_time=format_timestamp(upcoming_ms[0] / 1000) if upcoming_ms else None,
+        current_run=unfinished_ids[-1] if unfinished_ids else None,
+        last_run=next(filter(None, map(_result_of, suite.runs)), None),
+    )
+
+
+def _result_of(run: SuiteRunRow) -> LastRun | None:
+    if run.ended_ms is None or run.exit_code is None:
+        return None
+    counts = run.counts
+    return LastRun(
+        id=run.id,
+        end_time=format_timestamp(run.ended_ms / 1000),
+        exit_code=run.exit_code,
+        applicable=counts.applicable,
+        passed=counts.passed,
+        failed=counts.failed,
+        newly_failed=counts.newly_failed,
+        accepted=counts.accepted,
+        could_not_tell=counts.could_not_tell,
+        not_run=counts.not_run,
+        gone=counts.gone,
+        untested=counts.untested,
+    )
+
+
+def _describe_obstacle(schedule: SuiteScheduleView | None) -> str | None:
+    """Return why the suite starts no runs by itself, or why it skipped the last one. Otherwise return None."""
+    if schedule is None:
+        return "the suite has no schedule, so only `raftchaos suite start` runs it"
+    if schedule.suspended:
+        return "the schedule is suspended"
+    if schedule.firings and schedule.firings[-1].reason:
+        return f"the last run was skipped: {schedule.firings[-1].reason}"
+    return None
