@@ -11,6 +11,7 @@ import re
 import pytest
 import yaml
 
+from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from raftchaos.peer.local.local_peer import responds_ok
 from tests.support.doc_pages import fenced_block, page_section, read_page, shell_commands
 from tests.support.paths import REPOSITORY_ROOT
@@ -114,6 +115,34 @@ def test_an_example_ci_job_runs_unchanged(terminal: UserTerminal, service: str) 
     else:
         assert "<testsuite" in (terminal.folder / "chaos.xml").read_text()
     assert (terminal.folder / "chaos.html").exists()
+
+
+@pytest.mark.release
+@pytest.mark.timeout(300)
+def test_the_example_job_for_staging_needs_only_a_token(terminal: UserTerminal) -> None:
+    examples = REPOSITORY_ROOT / "examples" / "ci"
+    guide = (REPOSITORY_ROOT / "docs" / "guides" / "ci.md").read_text(encoding="utf-8")
+    create_token, run_table = shell_commands(page_section(guide, "Test staging with the table"))
+    *_, step, upload = yaml.safe_load((examples / "github-staging.yaml").read_text())["jobs"]["table"]["steps"]
+    assert (step["run"], set(step["env"])) == (run_table, {"RAFTCHAOS_PEER", "RAFTCHAOS_TOKEN"})
+
+    (terminal.folder / "peer.yaml").write_text(terminal.here((examples / "peer.yaml").read_text()))
+    (terminal.folder / "chaos").mkdir()
+    for dependency in ("cache", "db"):
+        experiment = yaml.safe_load(terminal.here((examples / "experiment.yaml").read_text()))
+        annotations = CellPosition("shop", dependency, FaultKind.SLOW).to_annotations()
+        experiment["metadata"] = {"name": dependency, "annotations": annotations}
+        experiment["spec"]["steps"][0]["parameters"]["latencyMs"] = 2000  # This is more than its probe allows.
+        (terminal.folder / "chaos" / f"{dependency}.yaml").write_text(yaml.safe_dump(experiment))
+    terminal.start("python3 -m http.server 9001 --bind 127.0.0.1")
+    start_and_wait(terminal, "raftchaos peer --config peer.yaml")
+    token = re.findall(r"\S+@\S+", terminal.type(create_token))[0]
+
+    # The job's machine knows nothing of the peer.
+    terminal.type(f"XDG_STATE_HOME=$PWD/job RAFTCHAOS_TOKEN={token} {run_table}", seconds=200, code=1)
+    junit, html = ((terminal.folder / name).read_text() for name in upload["with"]["path"].split())
+    assert (junit.count("<testcase"), junit.count("<failure")) == (2, 2)
+    assert "cache" in html
 
 
 @pytest.mark.timeout(200)
