@@ -101,8 +101,8 @@ def limit_unacknowledged_data(names: str) -> str:
 def end_retry_storm(names: str) -> str:
     """Return the fix for a service whose retries outlast the fault that has caused them."""
     return (
-        f"Its retries probably keep {names} overloaded. Give them a budget, such as one retry for every ten successful "
-        "calls, and fail at once when that is spent."
+        f"Each request now makes more calls than before the fault, so retries probably keep {names} overloaded. Give "
+        "them a budget, such as one retry for every ten successful calls, and fail at once when that is spent."
     )
 
 

@@ -14,7 +14,7 @@ from raftchaos.common.schema.reason import Abridged
 from raftchaos.experiments.probe_summaries import RequestCounts, StoredProbeSummary
 from raftchaos.experiments.reasons.assertions import AssertionReason
 from raftchaos.experiments.reasons.execution import Reach
-from raftchaos.experiments.reasons.service import ServiceFinding
+from raftchaos.experiments.reasons.service import ServiceFinding, Suspect
 from raftchaos.experiments.reasons.steady_state import Confounder, SteadyStateReason
 
 
@@ -71,6 +71,8 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     """The judged requests that a fault missed or may have missed. None if there are none, or nothing was measured."""
     service_finding: ServiceFinding | None = None
     """The worst finding of the task's `service` probes, or None if it has none."""
+    service_suspect: Suspect | None = None
+    """The likeliest reason for that finding, if it is a failure to recover. It shares the finding's space."""
     service_requests: RequestCounts = RequestCounts()
     """The plain HTTP requests to all instances that the probe of that finding has watched."""
     damage: TaskDamage = ()

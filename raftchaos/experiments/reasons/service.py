@@ -103,7 +103,7 @@ class Suspect(StrEnum):
     """The likeliest reason why a service has not recovered. It decides the advice, and never the result."""
 
     RETRY_STORM = "retryStorm"
-    """For each request, the dependency gets `call_factor` times as many messages as before."""
+    """For each request, the dependency gets clearly more messages than before."""
     UNACKNOWLEDGED_DATA = "unacknowledged"
     """A dead connection holds data that was sent. TCP sends no keep-alive probes on such a connection."""
     FAILED_LOOKUP = "failedLookup"
@@ -136,5 +136,3 @@ class ServiceFinding(BaseReason, frozen=True):
     """Whether the service also uses the dependency outside of requests. Jobs may have been lost there unseen."""
     only_listens: bool = False
     """Whether the service only received from the dependency before the faults, as a subscriber does."""
-    suspect: Suspect | None = None
-    call_factor: int = 0

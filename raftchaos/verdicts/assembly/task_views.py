@@ -25,7 +25,7 @@ from raftchaos.common.errors import NotFound, UsageError
 from raftchaos.common.hints import DidYouMean, InspectWith
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.errors import closest_match
-from raftchaos.experiments.probe_summaries import RequestCounts, ResponseTimePercentiles, StoredProbeSummary
+from raftchaos.experiments.probe_summaries import ResponseTimePercentiles, StoredProbeSummary
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.service import ServiceFinding
 from raftchaos.experiments.secrets import without_secrets
@@ -309,18 +309,19 @@ def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
         ),
         fault_summary=describe(evaluation.fault_summary),
         dependency_calls=tuple(DependencyCalls(**asdict(calls)) for calls in evaluation.dependency_calls),
-        observed=None if finding is None else _observed_service(finding, evaluation.service_requests),
+        observed=None if finding is None else _observed_service(finding, evaluation),
     )
 
 
-def _observed_service(finding: ServiceFinding, requests: RequestCounts) -> ObservedService:
+def _observed_service(finding: ServiceFinding, evaluation: Evaluation) -> ObservedService:
+    requests = evaluation.service_requests
     return ObservedService(
         probe=finding.probe,
         result=finding.result,
         cause=finding.cause,
         is_failure=finding.is_failure,
         text=describe(finding),
-        advice=advise_on_finding(finding),
+        advice=advise_on_finding(finding, evaluation.service_suspect),
         requests=requests if requests.total else None,
         restarts=finding.restarts,
         has_unchecked_work=finding.has_unchecked_work,

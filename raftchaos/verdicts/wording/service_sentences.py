@@ -18,8 +18,6 @@ def describe_finding(finding: ServiceFinding) -> str:
     clause = _evidence(finding)
     if finding.step is not None:
         clause = f"at the step '{_printable(finding.step)}', {clause}"
-    if finding.suspect is Suspect.RETRY_STORM:
-        clause += f"; for each request, the service sent about {finding.call_factor} times as many messages as before"
     if finding.restarts and finding.cause is not ServiceCause.RESTARTED:
         clause += f"; the service was restarted {_times(finding.restarts)}"
     return clause
@@ -110,11 +108,13 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             assert_never(finding.cause)
 
 
-def advise_on_finding(finding: ServiceFinding) -> str | None:  # noqa: C901 - one case for each cause
+def advise_on_finding(  # noqa: C901 - one case for each cause
+    finding: ServiceFinding, suspect: Suspect | None = None
+) -> str | None:
     """Return what to do about a finding in full sentences, or None if it calls for nothing."""
     dependency = finding.dependency or "each dependency"
-    if finding.suspect is not None:
-        return _advise_on_suspect(finding.suspect, finding.cause, dependency)
+    if suspect is not None:
+        return _advise_on_suspect(suspect, finding.cause, dependency)
     match finding.cause:
         case ServiceCause.REQUESTS_WELL | ServiceCause.WORK_RESUMED:
             return None

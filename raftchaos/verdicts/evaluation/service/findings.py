@@ -55,7 +55,7 @@ def with_service_finding(
         finding, evaluation = _with_waiting_jobs(finding, evaluation)
     stored = task.evaluation.service_finding
     if stored is not None and stored.is_failure and not finding.is_failure:
-        return replace(evaluation, service_finding=stored)
+        return replace(evaluation, service_finding=stored, service_suspect=task.evaluation.service_suspect)
     at_ms = judgment.failed_at_ms or now_ms
     if finding.is_failure and (confounded := _confound(state, task, finding, at_ms)):
         return replace(
@@ -63,7 +63,7 @@ def with_service_finding(
             inconclusive_reason=evaluation.inconclusive_reason or confounded,
             service_finding=replace(finding, result=ServiceResult.UNKNOWN, is_failure=False),
         )
-    return replace(evaluation, service_finding=finding)
+    return replace(evaluation, service_finding=finding, service_suspect=judgment.suspect)
 
 
 def _count_requests(task: Task, series: ServiceSeries) -> RequestCounts:

@@ -26,7 +26,7 @@ from raftchaos.cluster.state.damage import Defect, StoppedWork
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.text import clip
 from raftchaos.experiments.probe_summaries import RequestCounts
-from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceCause, ServiceFinding, ServiceResult
+from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceCause, ServiceFinding, ServiceResult, Suspect
 from raftchaos.probes.results.service_activity import LinkRole
 from raftchaos.verdicts.evaluation.service import answers, processes, suspects, work
 from raftchaos.verdicts.evaluation.service.baseline import (
@@ -99,6 +99,7 @@ class Judgment(NamedTuple):
     """What the service still lacks, once its time to recover is over."""
     requests: RequestCounts = RequestCounts()
     """The requests since the first fault. They decide nothing."""
+    suspect: Suspect | None = None
 
 
 def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations) -> Judgment:
@@ -150,11 +151,12 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     if failure_evidence is not None:
         failure = to_finding(failure_evidence, _step_at(steps, failure_evidence.at_ms), is_failure=True)
 
+    suspect = None
     if proof := _find_missed_limit(seconds, baseline, steps, latest, expectations, recovery):
         evidence, fault = proof
         finding = to_finding(evidence, fault.step, is_failure=True)
         until_limit = between(seconds, 0, fault.end_ms + (0 if fault.is_until_recovered else expectations.recovery_ms))
-        finding = suspects.with_suspect(finding, until_limit, baseline.seconds, fault)
+        suspect = suspects.find_suspect(finding.cause, until_limit, baseline.seconds, fault)
         if objection is not None and fault is latest:
             objection = finding
     elif failure is not None:
@@ -167,7 +169,9 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
         finding = to_finding(_describe_exposure(seconds, exposed, steps, baseline, expectations), None)
     failed_at_ms = 0 if failure_evidence is None else failure_evidence.at_ms
     requests = answers.count_requests(exposed, baseline.seconds, baseline.routes)
-    return Judgment(finding, objection, recovery.well_since_ms, failure, failed_at_ms, recovery.damage, requests)
+    return Judgment(
+        finding, objection, recovery.well_since_ms, failure, failed_at_ms, recovery.damage, requests, suspect
+    )
 
 
 def _finding(

@@ -8,9 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from msgspec.structs import replace
-
-from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, Suspect
+from raftchaos.experiments.reasons.service import ServiceCause, Suspect
 from raftchaos.verdicts.evaluation.service.records import FaultPeriod, PeriodKind, Second, between
 from raftchaos.verdicts.evaluation.service.work import RETRY_FACTOR, UNACKNOWLEDGED_MS
 
@@ -18,27 +16,26 @@ _RECENT_MS: Final = 30_000
 """The time before the limit that shows what keeps the service from recovering."""
 _MIN_REQUESTS: Final = 10
 """With fewer requests, the calls for each of them depend too much on which routes they were for."""
-_MAX_CALL_FACTOR: Final = 100
 _CAUSES_WITH_BAD_ANSWERS: Final = (ServiceCause.STILL_FAILING, ServiceCause.RECOVERED_LATE)
 
 
-def with_suspect(
-    finding: ServiceFinding, seconds: Sequence[Second], baseline: Sequence[Second], fault: FaultPeriod
-) -> ServiceFinding:
-    """Return a finding of no recovery with its suspect, if there is one. `seconds` end at the time limit."""
+def find_suspect(
+    cause: ServiceCause, seconds: Sequence[Second], baseline: Sequence[Second], fault: FaultPeriod
+) -> Suspect | None:
+    """Return the suspect for a service that has not recovered, if any. `seconds` end at the time limit."""
     recent = between(seconds, max(fault.start_ms, seconds[-1].end_ms - _RECENT_MS))
-    if finding.cause is ServiceCause.KEPT_DEAD_CONNECTIONS:
+    if cause is ServiceCause.KEPT_DEAD_CONNECTIONS:
         is_waiting = any(second.link().unacknowledged_ms >= UNACKNOWLEDGED_MS for second in recent)
-        return replace(finding, suspect=Suspect.UNACKNOWLEDGED_DATA) if is_waiting else finding
+        return Suspect.UNACKNOWLEDGED_DATA if is_waiting else None
     # Under a fault that lasts, it is the fault that makes calls fail.
-    may_be_storm = finding.cause in _CAUSES_WITH_BAD_ANSWERS and not fault.is_until_recovered
-    if may_be_storm and (factor := _call_factor(recent, baseline)) >= RETRY_FACTOR:
-        return replace(finding, suspect=Suspect.RETRY_STORM, call_factor=min(round(factor), _MAX_CALL_FACTOR))
+    may_be_storm = cause in _CAUSES_WITH_BAD_ANSWERS and not fault.is_until_recovered
+    if may_be_storm and _call_factor(recent, baseline) >= RETRY_FACTOR:
+        return Suspect.RETRY_STORM
     if fault.restarts_service and fault.kind is PeriodKind.TEMPORARY:
-        return replace(finding, suspect=Suspect.FAILED_START)
-    if fault.breaks_lookups and finding.cause is not ServiceCause.EXITED:
-        return replace(finding, suspect=Suspect.FAILED_LOOKUP)
-    return finding
+        return Suspect.FAILED_START
+    if fault.breaks_lookups and cause is not ServiceCause.EXITED:
+        return Suspect.FAILED_LOOKUP
+    return None
 
 
 def _call_factor(recent: Sequence[Second], baseline: Sequence[Second]) -> float:

@@ -7,14 +7,15 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64, pack
 from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceFinding, ServiceResult, Suspect
 from raftchaos.experiments.reasons.service import ServiceCause as Cause
 from raftchaos.probes.results.service_activity import LinkRole, ProcessEvent, ServiceActivity
-from raftchaos.verdicts.evaluation.service.judge import judge_service
+from raftchaos.verdicts.evaluation.service.judge import Judgment, judge_service
 from raftchaos.verdicts.evaluation.service.records import Expectations, FaultPeriod, PeriodKind, Second
-from raftchaos.verdicts.wording.service_sentences import advise_on_finding, describe_finding
+from raftchaos.verdicts.wording.service_sentences import advise_on_finding
 from tests.support.service_records import CALLS, FAILING_SHOP, SHOP, WORKER, activity, exited, link, page
 
 BASELINE_SECONDS = 30
@@ -28,38 +29,46 @@ FAILED_PAGE = page(good=0, server_errors=2)
 
 def judge(
     during: list[ServiceActivity], after: list[ServiceActivity], before: ServiceActivity = SHOP, **fault: Any
-) -> ServiceFinding:
+) -> Judgment:
     activities = [before] * BASELINE_SECONDS + during + after
     seconds = [Second(1000 * (index + 1), each) for index, each in enumerate(activities)]
     end_ms = 1000 * (BASELINE_SECONDS + len(during)) if after else MAX_INT64
     period = FaultPeriod("step", 1000 * BASELINE_SECONDS, end_ms, **fault)
-    return judge_service(seconds, [period], Expectations("shop", "redis", is_last_recovery=True)).finding
+    return judge_service(seconds, [period], Expectations("shop", "redis", is_last_recovery=True))
 
 
 @pytest.mark.parametrize("outage", [[STOP, STARTING] + [FAILING_SHOP] * 28, [STOP] + [DEAD] * 29])
 def test_a_restart_by_the_step_is_no_crash(outage: list[ServiceActivity]) -> None:
     after = [activity(REFUSED, ended=exited(1)), STARTING] + [ACCEPTING] * 100
-    finding = judge(outage, after, restarts_service=True)
-    assert (finding.result, finding.is_failure, finding.restarts) == (ServiceResult.DEGRADED, False, 0)
-    assert judge(outage, after).cause is Cause.CRASHED
+    judgment = judge(outage, after, restarts_service=True)
+    assert (judgment.finding.result, judgment.finding.is_failure, judgment.finding.restarts) == (
+        ServiceResult.DEGRADED,
+        False,
+        0,
+    )
+    assert judge(outage, after).finding.cause is Cause.CRASHED
 
 
 def test_a_restarted_pool_may_be_smaller() -> None:
     pool = activity(page(), CALLS, processes=8)
-    finding = judge([STOP, STARTING] + [FAILING_SHOP] * 28, [ACCEPTING] * 100, pool, restarts_service=True)
-    assert finding.result is ServiceResult.DEGRADED
+    judgment = judge([STOP, STARTING] + [FAILING_SHOP] * 28, [ACCEPTING] * 100, pool, restarts_service=True)
+    assert judgment.finding.result is ServiceResult.DEGRADED
 
 
 @pytest.mark.parametrize("outage", [[STOP] + [STARTING] * 29, [FAILING_SHOP] * 29 + [STOP], [FAILING_SHOP] * 30])
 def test_a_start_that_may_have_missed_the_outage_is_no_pass(outage: list[ServiceActivity]) -> None:
-    finding = judge(outage, [ACCEPTING] * 100, restarts_service=True)
-    assert (finding.result, finding.cause) == (ServiceResult.UNKNOWN, Cause.START_MISSED_FAULT)
+    judgment = judge(outage, [ACCEPTING] * 100, restarts_service=True)
+    assert (judgment.finding.result, judgment.finding.cause) == (ServiceResult.UNKNOWN, Cause.START_MISSED_FAULT)
 
 
 @pytest.mark.parametrize(("after", "cause"), [(DEAD, Cause.EXITED), (activity(FAILED_PAGE), Cause.NOT_RECONNECTED)])
 def test_a_service_that_stays_broken_after_its_start_fails(after: ServiceActivity, cause: Cause) -> None:
-    finding = judge([STOP] + [after] * 29, [after] * 100, restarts_service=True)
-    assert (finding.is_failure, finding.cause, finding.suspect) == (True, cause, Suspect.FAILED_START)
+    judgment = judge([STOP] + [after] * 29, [after] * 100, restarts_service=True)
+    assert (judgment.finding.is_failure, judgment.finding.cause, judgment.suspect) == (
+        True,
+        cause,
+        Suspect.FAILED_START,
+    )
 
 
 @pytest.mark.parametrize(
@@ -73,8 +82,8 @@ def test_a_service_that_stays_broken_after_its_start_fails(after: ServiceActivit
     ids=["retries", "as before", "fewer requests", "more requests"],
 )
 def test_only_more_calls_for_each_request_are_a_retry_storm(after: ServiceActivity, suspect: Suspect | None) -> None:
-    finding = judge([FAILING_SHOP] * 3, [after] * 100)
-    assert (finding.cause, finding.suspect, finding.call_factor) == (Cause.STILL_FAILING, suspect, 3 if suspect else 0)
+    judgment = judge([FAILING_SHOP] * 3, [after] * 100)
+    assert (judgment.finding.cause, judgment.suspect) == (Cause.STILL_FAILING, suspect)
 
 
 def test_new_logins_are_no_retries() -> None:
@@ -84,15 +93,15 @@ def test_new_logins_are_no_retries() -> None:
 
 
 def test_errors_that_outlast_a_failure_of_dns_point_to_the_lookups() -> None:
-    finding = judge([FAILING_SHOP] * 3, [activity(FAILED_PAGE, CALLS)] * 100, breaks_lookups=True)
-    assert finding.suspect is Suspect.FAILED_LOOKUP
+    judgment = judge([FAILING_SHOP] * 3, [activity(FAILED_PAGE, CALLS)] * 100, breaks_lookups=True)
+    assert judgment.suspect is Suspect.FAILED_LOOKUP
 
 
 @pytest.mark.parametrize(("waiting_ms", "suspect"), [(60_000, Suspect.UNACKNOWLEDGED_DATA), (0, None)])
 def test_a_keep_alive_is_advised_only_for_an_idle_dead_connection(waiting_ms: int, suspect: Suspect | None) -> None:
     stuck = activity(link(oldest_connection_ms=3_600_000, unacknowledged_ms=waiting_ms))
-    finding = judge([stuck] * 130, [], WORKER, kind=PeriodKind.OLD_CONNECTIONS_DEAD)
-    assert (finding.cause, finding.suspect) == (Cause.KEPT_DEAD_CONNECTIONS, suspect)
+    judgment = judge([stuck] * 130, [], WORKER, kind=PeriodKind.OLD_CONNECTIONS_DEAD)
+    assert (judgment.finding.cause, judgment.suspect) == (Cause.KEPT_DEAD_CONNECTIONS, suspect)
 
 
 @pytest.mark.parametrize("suspect", Suspect)
@@ -100,7 +109,6 @@ def test_every_suspect_has_its_own_advice_and_fits_into_the_log(suspect: Suspect
     name = "x" * MAX_NAME_BYTES
     numbers = {"count": MAX_INT64, "total": MAX_INT64, "duration_ms": MAX_INT64, "restarts": MAX_INT64}
     plain = ServiceFinding(name, ServiceResult.NOT_RECOVERED, Cause.KEPT_READ_ONLY_CONNECTIONS, **numbers)
-    finding = replace(plain, step=name, subject=name, dependency=name, suspect=suspect, call_factor=100)
-    assert describe_finding(finding)
-    assert advise_on_finding(finding) != advise_on_finding(replace(finding, suspect=None))
-    assert len(pack(finding)) <= limits.MAX_SERVICE_REASON_BYTES
+    finding = replace(plain, step=name, subject=name, dependency=name)
+    assert advise_on_finding(finding, suspect) != advise_on_finding(finding)
+    assert len(pack(finding)) + len(pack(Evaluation(service_suspect=suspect))) <= limits.MAX_SERVICE_REASON_BYTES
