@@ -106,6 +106,14 @@ async def _schedule_names(client: Client) -> list[str]:
     return [schedule.name for schedule in await client.schedules()]
 
 
+async def _suite_names(client: Client) -> list[str]:
+    return [suite.name for suite in await client.suites()]
+
+
+async def _suite_names_and_run_ids(client: Client) -> list[str]:
+    return [*await _suite_names(client), *(run.id for run in await client.suite_runs())]
+
+
 async def _token_names(client: Client) -> list[str]:
     response = await client.tokens()
     return [*(token.name for token in response.tokens), *(token.id for token in response.join_tokens)]
@@ -115,4 +123,6 @@ complete_task: Final[Any] = _completer(_task_ids)
 complete_node: Final[Any] = _completer(_node_names)
 complete_proxy: Final[Any] = _completer(_proxy_names)
 complete_schedule: Final[Any] = _completer(_schedule_names)
+complete_suite: Final[Any] = _completer(_suite_names)
+complete_suite_run: Final[Any] = _completer(_suite_names_and_run_ids)
 complete_token: Final[Any] = _completer(_token_names)

@@ -10,7 +10,7 @@ import stat
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
@@ -23,7 +23,7 @@ from raftchaos.experiments.files.folder import API_GROUP_MARKER, DOCUMENT_SUFFIX
 from raftchaos.reports.formats import format_for_path
 
 if TYPE_CHECKING:
-    from raftchaos.experiments.table_cells import TableCell
+    from raftchaos.client.messages.suites import SuiteRunView
     from raftchaos.experiments.validation.loader import Document
     from raftchaos.verdicts.report.junit import MissingReport
     from raftchaos.verdicts.results.report import TaskReport
@@ -51,6 +51,8 @@ APPLICATION_OPTION = click.option(
     metavar="FILE",
     help="Probe the requests of this Application, instead of the experiments' own application or a scenario's url.",
 )
+
+REPORTS_HELP = "its format follows from the name: .html, .md, .xml (JUnit), .json. May be given several times."
 
 
 def read_documents(
@@ -116,6 +118,14 @@ def experiments_of(documents: Sequence[Document]) -> list[Document]:
     from raftchaos.experiments.validation.document import top_level_experiments
 
     return top_level_experiments(documents)
+
+
+def suite_of(files: Sequence[Path], documents: Sequence[Document]) -> dict[str, Any]:
+    """Return the ChaosSuite that contains the documents which were read from these paths."""
+    from raftchaos.onboarding.suite_document import folder_suite
+
+    folders = [path for path in files if path.is_dir()]
+    return folder_suite(folders[0] if len(folders) == 1 else None, documents)
 
 
 def _read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
@@ -244,15 +254,12 @@ def write_reports(reports: Sequence[TaskReport | MissingReport], file: Path, rep
     write_report_file(report_text(reports, report_format or format_for_path(file)), file)
 
 
-def write_run_report(reports: Sequence[TaskReport | MissingReport], table: Sequence[TableCell], file: Path) -> None:
-    """Write the reports of one `raftchaos run`. A dependency table precedes them in any format."""
-    if not table:
-        write_reports(reports, file)
-        return
-    from raftchaos.dependency_table import formats
+def write_suite_report(view: SuiteRunView, reports: Sequence[TaskReport], file: Path) -> None:
+    """Write the table of a suite run, followed by these reports of its tasks."""
+    from raftchaos.dependency_table.formats import render_suite_run
 
     report_format = format_for_path(file)
-    text = formats.render(table, reports, report_format)
+    text = render_suite_run(view, report_format, reports)
     write_report_file(add_peer_option(text) if report_format == "markdown" else text, file)
 
 

@@ -52,6 +52,7 @@ COMMAND_SECTIONS: dict[str, dict[str, str]] = {
         "discover": "Show the running services, and which of them calls which.",
         "init": "Write the first experiments for your service.",
         "run": "Run experiments from files.",
+        "suite": "Let the cluster run a folder of experiments on a schedule.",
         "halt": "Revert every fault at once and start nothing more.",
         "resume": "Lift the halt.",
         "task": "List, watch and control experiments that were submitted.",

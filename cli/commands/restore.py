@@ -42,9 +42,10 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     Nodes of the old cluster are dropped (peers join anew, each with an empty data directory), and unfinished tasks end
     as halted. The history and active halts are kept. Do not restart any peer of the old cluster.
 
-    Schedules are kept but suspended, so no fault is injected until `raftchaos schedule resume NAME`. A backup holds no
-    values from the environment, so a schedule that needs one has to be saved again. If faults may have been active at
-    the time of the backup, the cluster is created, but they are named and the exit code is 6.
+    Schedules and suites are kept but suspended, so no fault is injected until `raftchaos schedule resume NAME` or
+    `raftchaos suite resume NAME`. A backup holds no values from the environment, so one that needs such a value has to
+    be saved again. If faults may have been active at the time of the backup, the cluster is created, but they are named
+    and the exit code is 6.
 
     FILE can also be the data directory of a stopped peer of 0.3.0 or earlier. Its recording, reports and proxies are
     then kept too, as are those of the peers that join with their old directories.
@@ -88,6 +89,8 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
         "nodesDropped": list(restoration.dropped_nodes),
         "schedulesSuspended": list(restoration.suspended_schedules),
         "missingSecrets": restoration.missing_secrets,
+        "suitesSuspended": list(restoration.suspended_suites),
+        "missingSuiteSecrets": restoration.missing_suite_secrets,
         "scansFile": str(scans_file) if has_scans else None,
         "unconfirmedFaults": restoration.unconfirmed_faults,
     }
@@ -99,6 +102,15 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     schedule_lines += [
         escape(f"the schedule {schedule} stays suspended: set {', '.join(names)}, and `raftchaos run FILE --replace`")
         for schedule, names in restoration.missing_secrets.items()
+    ]
+    schedule_lines += [
+        escape(f"suspended the suite {suite}; to let it run again: raftchaos suite resume {suite}")
+        for suite in restoration.suspended_suites
+        if suite not in restoration.missing_suite_secrets
+    ]
+    schedule_lines += [
+        escape(f"the suite {suite} cannot run: set {', '.join(names)}, and `raftchaos suite save FOLDER --replace`")
+        for suite, names in restoration.missing_suite_secrets.items()
     ]
     show(
         output,

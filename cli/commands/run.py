@@ -1,24 +1,32 @@
 """`raftchaos run`: validate experiment files, and preview, schedule or run their experiments.
 
-An experiment is submitted to a peer, where it becomes a task.
+An experiment is submitted to a peer, where it becomes a task. Those of a table are submitted together, as a suite run.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftchaos.cli.files import APPLICATION_OPTION, FILES_ARGUMENT, SET_OPTION, experiments_of, read_documents
+from raftchaos.cli.files import (
+    APPLICATION_OPTION,
+    FILES_ARGUMENT,
+    REPORTS_HELP,
+    SET_OPTION,
+    experiments_of,
+    read_documents,
+    suite_of,
+)
 from raftchaos.cli.options import client_options, duration_seconds
 from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
 from raftchaos.cli.peers.local_peer import ensure_peer
 from raftchaos.cli.tasks.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
 from raftchaos.cli.views.output import escape, print_note, quoted_command, sanitize, show
 from raftchaos.common.errors import Conflict, RaftchaosError, Refused, UsageError
-from raftchaos.dependency_table.run import cell_positions, scenarios_of
+lazy from raftchaos.experiments.files.submission import cell_positions, scenarios_of, with_repaired
 lazy from raftchaos.probes.catalog import service
 
 if TYPE_CHECKING:
@@ -26,7 +34,6 @@ if TYPE_CHECKING:
 
     from raftchaos.client.api_client import Client
     from raftchaos.client.messages.schedules import ScheduleView
-    from raftchaos.dependency_table.run import TableRun
     from raftchaos.experiments.table_cells import TableCell
     from raftchaos.experiments.validation.loader import Document
     from raftchaos.verdicts.report.junit import MissingReport
@@ -38,6 +45,7 @@ EXIT_CODES_BY_SEVERITY = (0, 4, 1, 6)
 
 With several tasks, the command returns the worst of their codes.
 """
+_RESUME_HINT = "hint: to keep these results and continue, repeat the command with --resume"
 
 
 @click.command("run")
@@ -53,9 +61,9 @@ With several tasks, the command returns the worst of their codes.
     type=click.Path(path_type=Path),
     multiple=True,
     metavar="FILE",
-    help="Wait, and write a report; its format follows from the name: .html, .md, .xml (JUnit), .json. May be given "
-    "several times.",
+    help=f"Wait, and write a report; {REPORTS_HELP}",
 )
+@click.option("--detach", is_flag=True, help="Leave the run of a table to the cluster, and do not wait for it.")
 @click.option("--parallel", is_flag=True, help="Start several experiments at once instead of one after another.")
 @click.option(
     "--resume",
@@ -79,6 +87,7 @@ def command(
     timeout: float | None,
     keep_running: bool,
     reports: tuple[Path, ...],
+    detach: bool,
     parallel: bool,
     resume: bool,
     repaired: tuple[str, ...],
@@ -92,7 +101,8 @@ def command(
     A FILE may be a folder, which stands for all experiments in it. Several experiments run one after another, which
     implies --wait, and are summarized in one table; the exit code is that of the worst verdict. For those of
     `init --service`, the table shows dependencies against faults, and marks what has changed since the last run. If a
-    service stays broken, its further experiments and those of its callers are skipped.
+    service stays broken, its further experiments and those of its callers are skipped. A `suite.yaml` among the files
+    gives such a run its name, its consents and its time window. `raftchaos suite save` also applies its schedule.
 
     Without --peer, the files of a project with a `peer.yaml` go to that peer, which is started if necessary.
 
@@ -107,27 +117,31 @@ def command(
       raftchaos run experiment.yaml --report report.html --report junit.xml
       raftchaos run chaos --report junit.xml
       raftchaos run chaos --resume
+      raftchaos run chaos --detach
       raftchaos template flapping | raftchaos run - --application chaos/application.yaml --wait
     """
-    from raftchaos.dependency_table.run import TableRun, with_repaired
-
     documents = read_documents(files, settings, application=application)
     experiments = experiments_of(documents)
+    _reject_inline_suite(documents)
     if not experiments:
         raise UsageError("the files contain no ChaosOrchestration, so there is nothing to run")
     scheduled_experiments = [document for document in experiments if document.data["spec"].get("schedule") is not None]
     immediate_experiments = [document for document in experiments if document not in scheduled_experiments]
-    table_run = TableRun(immediate_experiments, documents)
-    _check_repaired(repaired, experiments, table_run)
-    _check_table_options(table_run, parallel=parallel, resume=resume)
-    check_reports(reports, len(immediate_experiments), has_table=table_run.has_table)
+    has_table = _has_table(immediate_experiments, documents)
+    wait_options = WaitOptions(timeout, keep_running, parallel, reports, resume, repaired)
+    _check_repaired(repaired, experiments)
+    _check_table_options(wait_options, has_table=has_table, wait=wait, detach=detach)
+    check_reports(reports, len(immediate_experiments), has_table=has_table)
+    suite = None
+    if has_table:
+        suite = suite_of(files, [document for document in documents if document not in scheduled_experiments])
     # The peer of the application's project holds the secrets that the application refers to.
     peers = _choose_peers(peers, files if application is None else [application], experiments, scheduled_experiments)
     name_remote_cluster(peers)
     from raftchaos.cli.signals import cancel_on_signal
 
     if dry_run:
-        return _dry_run(experiments, documents, peers, output)
+        return _dry_run(experiments, documents, suite, peers, output)
     if scheduled_experiments:
         from raftchaos.cli.commands.schedule import schedule_parts
 
@@ -147,6 +161,8 @@ def command(
             return 0
         for schedule in schedules:
             print_note(f"{schedule.name} runs by its schedule: `raftchaos schedule show {schedule.name}`")
+    if suite is not None:
+        return _detach(suite, wait_options, peers, output) if detach else _run_suite(suite, wait_options, peers, output)
     runs_sequentially = len(experiments) > 1 and not parallel
     if not (wait or reports or repaired or runs_sequentially):
         views = call_peer(
@@ -154,8 +170,68 @@ def command(
         )
         show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))
         return 0
-    wait_options = WaitOptions(timeout, keep_running, parallel, reports, table_run, resume, repaired)
     return _run_and_show(experiments, documents, wait_options, peers, output)
+
+
+def _reject_inline_suite(documents: Sequence[Document]) -> None:
+    for document in documents:
+        if document.kind == "ChaosSuite" and document.data["spec"].get("experiments"):
+            raise UsageError(
+                f"the suite in {document.origin.file} contains its experiments, but this command needs them as files",
+                hint=f"save it with `raftchaos suite save FILE`, and then `raftchaos suite start {document.name}`",
+            )
+
+
+def _has_table(experiments: Sequence[Document], documents: Sequence[Document]) -> bool:
+    """Return whether experiments run as a suite. A single one is shown in full instead, unless it has a suite."""
+    has_suite = any(document.kind == "ChaosSuite" for document in documents)
+    return bool(experiments) if has_suite else bool(cell_positions(experiments)) and len(experiments) > 1
+
+
+def _detach(suite: Mapping[str, Any], options: WaitOptions, peers: str, output: str) -> int:
+    from raftchaos.cli.signals import cancel_on_signal
+    from raftchaos.cli.tasks.attended_suite import submit_suite
+    from raftchaos.cli.views.suite import submission_parts
+
+    view = call_peer(peers, lambda client: cancel_on_signal(submit_suite(client, suite, options, attended=False)))
+    show(output, {"suiteRun": view}, *submission_parts(view))
+    return 0
+
+
+def _run_suite(suite: Mapping[str, Any], options: WaitOptions, peers: str, output: str) -> int:
+    """Run a suite, wait for it, show its table, and return the exit code."""
+    from raftchaos.cli.signals import cancel_on_signal
+    from raftchaos.cli.tasks.attended_suite import run_attended
+    from raftchaos.cli.tasks.hints import collect_corrections
+    from raftchaos.cli.tasks.suite_output import present_partial_results, present_results
+    from raftchaos.cli.tasks.suite_watcher import SuiteResults
+
+    results = SuiteResults(needs_reports=bool(options.reports))
+    finished_tasks: list[TaskView] = []
+
+    async def run_to_end(client: Client) -> None:
+        await run_attended(client, suite, options, results)
+        finished_tasks.extend(results.result_tasks)
+
+    try:
+        correction_hints = call_peer(
+            peers, lambda client: cancel_on_signal(collect_corrections(client, run_to_end(client), finished_tasks))
+        )
+    except RaftchaosError, KeyboardInterrupt, SystemExit, OSError:
+        present_partial_results(output, results, options.reports)
+        if output == "table" and results.result_ids and not options.resume:
+            print_note(_RESUME_HINT)
+        raise
+    view = results.view
+    assert view is not None
+    assert view.exit_code is not None
+    if options.resume and view.resumed_run is None and view.stop_reason is None:
+        print_note("The cluster knew no earlier run of these experiments, so all of them have run.")
+    present_results(peers, output, results, options.reports)
+    if view.stop_reason is not None and results.result_ids and not options.resume:
+        print_note(_RESUME_HINT)
+    _print_corrections(correction_hints)
+    return view.exit_code
 
 
 def _run_and_show(
@@ -165,10 +241,10 @@ def _run_and_show(
     from raftchaos.cli.signals import cancel_on_signal
     from raftchaos.cli.tasks.hints import collect_corrections
     from raftchaos.cli.tasks.task_reports import add_moved_metrics
+    from raftchaos.cli.views.task import task_exit_code
 
     finished_tasks: list[TaskView] = []
     written_reports: list[TaskReport | MissingReport] = []
-    table_run = wait_options.table_run
 
     async def run_all(client: Client) -> list[str]:
         """Run the experiments, and return hints on what the user should correct for each inconclusive task."""
@@ -182,44 +258,50 @@ def _run_and_show(
         correction_hints = call_peer(peers, lambda client: cancel_on_signal(run_all(client)))
     except RaftchaosError, KeyboardInterrupt, SystemExit:
         if finished_tasks and output == "table":
-            show(output, None, *_summary_parts(finished_tasks, wait_options.table_cells(written_reports)))
-            if table_run.has_table and not wait_options.resume:
-                print_note("hint: to keep these results and continue, repeat the command with --resume")
+            show(output, None, verdicts_table(finished_tasks))
         raise
-    cells = table_run.cells(written_reports)
-    table = cells if table_run.has_table else []
-    data = {"tasks": finished_tasks, "matrix": table} if table else {"tasks": finished_tasks}
-    show(output, data, *_result_parts(peers, output, finished_tasks, table))
-    if not table:
-        _print_cell_notes(cells)
-    add_moved_metrics(peers, output, finished_tasks, written_reports, wait_options)
-    for correction in correction_hints:
+    show(output, {"tasks": finished_tasks}, *_result_parts(peers, output, finished_tasks))
+    exit_code = max(map(task_exit_code, finished_tasks), key=EXIT_CODES_BY_SEVERITY.index)
+    if cell_positions(experiments):  # Several experiments with a cell would have run as a suite.
+        exit_code = _conclude_cell(peers, experiments[0], finished_tasks[0], exit_code)
+    add_moved_metrics(peers, output, finished_tasks, written_reports, wait_options.reports)
+    _print_corrections(correction_hints)
+    return exit_code
+
+
+def _print_corrections(corrections: Sequence[str]) -> None:
+    for correction in corrections:
         print_note(f"hint: {correction}, then run it again: {quoted_command()}")
-    return run_exit_code(finished_tasks, cells)
 
 
-def run_exit_code(tasks: Sequence[TaskView], cells: Sequence[TableCell]) -> int:
-    """Return the worst exit code.
+def _conclude_cell(peers: str, experiment: Document, task: TaskView, task_code: int) -> int:
+    """Say whether a single cell has changed or is accepted, and why a pass does not count. Return its exit code."""
+    from raftchaos.dependency_table.history_text import history_notes
+    from raftchaos.dependency_table.single_cell import single_cell
+    from raftchaos.dependency_table.suite_outcome import cell_exit_code
+    from raftchaos.dependency_table.text import remarks
+    from raftchaos.experiments.table_cells import CellFinding
+    from raftchaos.experiments.validation.cell import acceptance_in
 
-    An accepted failure and an event that does not apply have 0. A cell that did not run or could not tell has 4.
-    """
-    from raftchaos.cli.views.task import task_exit_code
-    from raftchaos.common.verdict import EXIT_CODES, Verdict
+    async def fetch_cell(client: Client) -> TableCell | None:
+        report = await client.report(task.id, anomalies=False, moved_metrics=False)
+        return single_cell(report, acceptance_in(experiment.data["metadata"]["annotations"]), await client.table())
 
-    excused_codes = {cell.task: EXIT_CODES[Verdict.FAILED] for cell in cells if cell.is_accepted_failure}
-    excused_codes |= {cell.task: EXIT_CODES[Verdict.INCONCLUSIVE] for cell in cells if not cell.is_applicable}
-    codes = [EXIT_CODES[Verdict.PASSED]]
-    for task in tasks:
-        code = task_exit_code(task)
-        if code != excused_codes.get(task.id):
-            codes.append(code)
-    if any(cell.is_applicable and cell.verdict in (None, Verdict.INCONCLUSIVE) for cell in cells):
-        codes.append(EXIT_CODES[Verdict.INCONCLUSIVE])
-    return max(codes, key=EXIT_CODES_BY_SEVERITY.index)
+    cell = call_peer(peers, fetch_cell)
+    if cell is None:
+        raise Refused(
+            f"{task.name} has no result: the peer's report has no cell of the table",
+            hint="run the same release of raftchaos here and on the peers",
+        )
+    for remark in remarks([cell] if cell.finding is CellFinding.NOT_OBSERVED else []):
+        print_note(sanitize(f"{remark.subject}: {remark.text} {remark.advice}"))
+    for note in history_notes([cell]):
+        print_note(sanitize(note))
+    return cell_exit_code(cell, task_code)
 
 
-def _check_repaired(repaired: Sequence[str], experiments: Sequence[Document], table_run: TableRun) -> None:
-    names = {name for cell in table_run.positions.values() for name in (cell.service, cell.dependency)}
+def _check_repaired(repaired: Sequence[str], experiments: Sequence[Document]) -> None:
+    names = {name for cell in cell_positions(experiments).values() for name in (cell.service, cell.dependency)}
     for experiment in experiments:
         probes = experiment.data["spec"].get("steadyState") or ()
         names.update(probe["parameters"]["service"] for probe in probes if probe["type"] == service.PROBE.type)
@@ -230,29 +312,28 @@ def _check_repaired(repaired: Sequence[str], experiments: Sequence[Document], ta
         )
 
 
-def _check_table_options(table_run: TableRun, *, parallel: bool, resume: bool) -> None:
-    if parallel and table_run.has_table:
+def _check_table_options(options: WaitOptions, *, has_table: bool, wait: bool, detach: bool) -> None:
+    if options.parallel and has_table:
         raise UsageError(
             "the experiments of a table cannot run in parallel, because the faults of one would spoil the others",
             hint="leave out --parallel",
         )
-    if resume and not table_run.has_table:
+    if options.resume and not has_table:
         raise UsageError(
             "--resume continues a table, which needs several experiments of `raftchaos init --service` or `--all`",
             hint="name their folder, or leave out --resume",
         )
-
-
-def _print_cell_notes(cells: Sequence[TableCell]) -> None:
-    """Say whether the cell of a single experiment has changed or is accepted, and why a pass does not count."""
-    from raftchaos.dependency_table.history_text import history_notes
-    from raftchaos.dependency_table.text import remarks
-    from raftchaos.experiments.table_cells import CellFinding
-
-    for remark in remarks([cell for cell in cells if cell.finding is CellFinding.NOT_OBSERVED]):
-        print_note(sanitize(f"{remark.subject}: {remark.text} {remark.advice}"))
-    for note in history_notes(cells):
-        print_note(sanitize(note))
+    if detach and not has_table:
+        raise UsageError(
+            "--detach leaves a table to the cluster, which needs several experiments of `raftchaos init --service` or "
+            "`--all`",
+            hint="name their folder, or leave out --detach; a single experiment runs by itself without --wait",
+        )
+    if detach and (wait or options.reports or options.keep_running or options.timeout is not None):
+        raise UsageError(
+            "--detach does not wait, so it cannot have --wait, --report, --timeout or --keep-running",
+            hint="leave those out; `raftchaos suite watch RUN --report FILE` waits and writes the report",
+        )
 
 
 def _choose_peers(
@@ -265,46 +346,42 @@ def _choose_peers(
     return ensure_peer(peers, files, no_start_reason=no_start_reason)
 
 
-def _outside_table(tasks: Sequence[TaskView], table: Sequence[TableCell]) -> list[TaskView]:
-    task_ids = {cell.task for cell in table}
-    return [task for task in tasks if task.id not in task_ids]
-
-
-def _summary_parts(tasks: Sequence[TaskView], table: Sequence[TableCell]) -> list[RenderableType]:
-    """Return the dependency table if there is one, and the verdicts of all other tasks."""
-    from raftchaos.cli.views.table import table_parts
-
-    parts = table_parts(table) if table else []
-    if other_tasks := _outside_table(tasks, table):
-        parts.append(verdicts_table(other_tasks))
-    return parts
-
-
-def _result_parts(
-    peers: str, output: str, tasks: Sequence[TaskView], table: Sequence[TableCell]
-) -> list[RenderableType]:
+def _result_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[RenderableType]:
     """Return the details of a single task, or the verdicts of several tasks followed by the causes of the failures."""
-    from raftchaos.cli.tasks.task_reports import report_to_show
+    from raftchaos.cli.tasks.task_reports import failure_cause_parts, report_to_show
     from raftchaos.cli.views.reverts import unconfirmed_parts
-    from raftchaos.cli.views.task import diagnosis_parts, task_parts
-    from raftchaos.common.verdict import Verdict
+    from raftchaos.cli.views.task import task_parts
 
-    if len(tasks) == 1 and not table:
+    if len(tasks) == 1:
         return task_parts(tasks[0], report_to_show(peers, output, tasks[0]))
-    parts = _summary_parts(tasks, table)
-    for task in _outside_table(tasks, table):
-        if task.verdict is Verdict.FAILED and (diagnoses := diagnosis_parts(report_to_show(peers, output, task))):
-            parts += [f"[bold]{escape(task.name)}[/]", *diagnoses]
-    return [*parts, *unconfirmed_parts([fault for task in tasks for fault in task.unconfirmed_faults])]
+    unconfirmed_faults = [fault for task in tasks for fault in task.unconfirmed_faults]
+    return [verdicts_table(tasks), *failure_cause_parts(peers, output, tasks), *unconfirmed_parts(unconfirmed_faults)]
 
 
-def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], peers: str, output: str) -> int:
+def _dry_run(
+    experiments: Sequence[Document],
+    documents: Sequence[Document],
+    suite: Mapping[str, Any] | None,
+    peers: str,
+    output: str,
+) -> int:
     """Show what the experiments would do. Return the exit code, which is 0 only if all would be accepted."""
     from raftchaos.cli.views.dry_run import preview_parts
 
     previews, warnings = call_peer(peers, lambda client: _preview(client, experiments, documents))
+    data: dict[str, object] = {"previews": previews}
     parts = [part for preview in previews for part in preview_parts(preview)]
-    show(output, {"previews": previews}, *parts, *(f"[yellow]{escape(warning)}[/]" for warning in warnings))
+    parts += [f"[yellow]{escape(warning)}[/]" for warning in warnings]
+    if suite is not None:
+        from raftchaos.cli.views.suite import plan_parts
+        from raftchaos.dependency_table.estimate import estimate_seconds
+        from raftchaos.experiments.validation.loader import parse_suite
+
+        resolved = parse_suite(suite, "the suite").suite
+        seconds = sum(map(estimate_seconds, resolved.experiments))
+        data["estimatedSeconds"] = seconds
+        parts += ["", *plan_parts(resolved, seconds)]
+    show(output, data, *parts)
     return 0 if all(preview.accepted for preview in previews) else Refused.spec.exit_code
 
 

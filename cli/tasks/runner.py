@@ -12,20 +12,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
-from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable, Sequence
-from functools import partial
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from raftchaos.cli.files import check_report, write_run_report
+from raftchaos.cli.files import check_report, write_reports
 from raftchaos.cli.signals import CLEANUP_GRACE_SECONDS
-from raftchaos.cli.tasks.slow_nodes import print_pause
-from raftchaos.cli.views.output import colorize, escape, format_local, print_note, quoted_command, table
-from raftchaos.client.slow_nodes import repeat_while_too_slow
+from raftchaos.cli.views.output import colorize, escape, print_note, quoted_command, table
+from raftchaos.cli.views.suite import describe_overlap
 from raftchaos.common.errors import (
     ErrorSpec,
-    Halted,
-    NotFound,
     RaftchaosError,
     Refused,
     RevertFailed,
@@ -33,14 +29,12 @@ from raftchaos.common.errors import (
     UsageError,
 )
 from raftchaos.common.hints import RunCommand
-from raftchaos.dependency_table.run import scenarios_of
 from raftchaos.verdicts.wording.explanations import explain_verdict
+lazy from raftchaos.experiments.files.submission import scenarios_of, with_repaired
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
     from raftchaos.client.api_client import Client
-    from raftchaos.dependency_table.run import TableRun
-    from raftchaos.experiments.table_cells import TableCell
     from raftchaos.experiments.validation.loader import Document
     from raftchaos.verdicts.report.junit import MissingReport
     from raftchaos.verdicts.results.report import TaskReport
@@ -68,6 +62,15 @@ def wait_timeout_error(task: str, timeout: float | None, other_tasks: Sequence[s
         f"the task {task} had not ended after {timeout:g} s",
         hint=_still_running_hint(task, other_tasks),
         details={"task": task, "otherTasks": list(other_tasks)},
+    )
+
+
+def cancelled_overdue_error(task: str, timeout: float | None) -> WaitTimeoutError:
+    """Return the error for a task that was cancelled because it outlasted `timeout` seconds."""
+    return WaitTimeoutError(
+        f"the task {task} had not ended after {timeout:g} s, and was cancelled",
+        hint="give it more time with --timeout, or let it continue with --keep-running",
+        details={"task": task},
     )
 
 
@@ -164,11 +167,7 @@ async def submit_and_wait(
         overdue_id = task_ids[len(finished)]
         cause = f"the task {overdue_id} had not ended after {timeout:g} s"
         await cancel_tasks(client, task_ids[len(finished) :], cause)
-        raise WaitTimeoutError(
-            f"{cause}, and was cancelled",
-            hint="give it more time with --timeout, or let it continue with --keep-running",
-            details={"task": overdue_id},
-        ) from None
+        raise cancelled_overdue_error(overdue_id, timeout) from None
     except Unreachable as error:
         if not task_ids:
             raise
@@ -262,16 +261,10 @@ class WaitOptions(NamedTuple):
     """Whether the experiments run at the same time instead of one after another."""
     reports: tuple[Path, ...]
     """The files to which the reports are written."""
-    table_run: TableRun
-    """The experiments that have a cell in the dependency table."""
     resume: bool
     """Whether the cells keep the results that the latest run has reached."""
     repaired: tuple[str, ...]
     """The services that an experiment has left broken, and that the user has repaired since."""
-
-    def table_cells(self, reports: Iterable[TaskReport | MissingReport]) -> list[TableCell]:
-        """Return the cells of the run's table, or none if it has no table."""
-        return self.table_run.cells(reports) if self.table_run.has_table else []
 
 
 def check_reports(files: Sequence[Path], experiment_count: int, *, has_table: bool) -> None:
@@ -299,10 +292,7 @@ async def run_experiments(
     The reports are written even if the wait is interrupted, so that CI can show partial results. A JUnit report then
     also lists the experiments that were refused or never submitted. The reports have no moved metrics yet, and are
     appended to `written_reports`.
-
-    A run with a dependency table skips the experiments that a broken service affects.
     """
-    from raftchaos.dependency_table.run import with_repaired
     from raftchaos.verdicts.report.junit import MissingReport
 
     reports: dict[str, TaskReport | MissingReport] = {
@@ -314,73 +304,22 @@ async def run_experiments(
             group = [with_repaired(experiment, options.repaired) for experiment in experiments]
             await _run_group(client, group, documents, options, finished, reports)
         else:
-            if options.resume:
-                await _resume(client, options, finished, reports)
-            await _run_in_turn(client, experiments, documents, options, finished, reports)
+            for index, experiment in enumerate(experiments):
+                # Any later experiment has to respect what the first one breaks.
+                marked = with_repaired(experiment, options.repaired if index == 0 else ())
+                await _run_alone(client, marked, documents, options, finished, reports)
         ran_to_end = True
     finally:
         written_reports += reports.values()
         has_all_reports = not any(isinstance(report, MissingReport) for report in reports.values())
         for file in options.reports:
             try:
-                if has_all_reports or options.table_run.has_table or file.suffix == _JUNIT_SUFFIX:
-                    write_run_report(list(reports.values()), options.table_cells(reports.values()), file)
+                if has_all_reports or file.suffix == _JUNIT_SUFFIX:
+                    write_reports(list(reports.values()), file)
             except RaftchaosError as error:
                 if ran_to_end:  # After an interrupted wait, raising this error would hide the original one.
                     raise
                 print(f"there is no report: {error}", file=sys.stderr, flush=True)
-
-
-async def _resume(
-    client: Client, options: WaitOptions, finished: list[TaskView], reports: dict[str, TaskReport | MissingReport]
-) -> None:
-    """Add the results that the latest run has reached to `finished` and `reports`."""
-    table_run = options.table_run
-    await _wait_for_overlapping_tasks(client, list(table_run.positions), options)  # One may have outlived its command.
-    kept_reports = await table_run.resume(client, options.repaired, anomalies=bool(options.reports))
-    if kept_reports is None:
-        print_note("The cluster knows no earlier run of these experiments, so all of them run.")
-        return
-    print_note(
-        f"Resuming the run of {format_local(table_run.started_ms)}: {len(kept_reports)} of {len(reports)} experiments "
-        "keep their result."
-    )
-    for report in kept_reports:
-        reports[report.task.name] = report
-        finished.append(report.task)
-
-
-async def _run_in_turn(
-    client: Client,
-    experiments: Sequence[Document],
-    documents: Sequence[Document],
-    options: WaitOptions,
-    finished: list[TaskView],
-    reports: dict[str, TaskReport | MissingReport],
-) -> None:
-    """Run each experiment that has not finished yet. A refusal ends a run with a table only if nothing else runs."""
-    from raftchaos.dependency_table.run import with_repaired
-
-    table_run = options.table_run
-    resumed_names = {task.name for task in finished}
-    refusals: list[RaftchaosError] = []
-    for experiment in table_run.ordered(experiments):
-        if experiment.name in resumed_names or table_run.is_blocked(experiment.name):
-            continue
-        stamped = table_run.stamped(experiment)
-        if len(finished) == len(resumed_names):  # Any later experiment has to respect what the first one breaks.
-            stamped = with_repaired(stamped, options.repaired)
-        run_experiment = partial(_run_alone, client, stamped, documents, options, finished, reports)
-        try:
-            await (repeat_while_too_slow(run_experiment, print_pause) if table_run.has_table else run_experiment())
-        except (Refused, NotFound) as error:
-            # A service that no longer exists must not keep all others from being tested.
-            if isinstance(error, Halted) or not table_run.has_table or experiment.name not in table_run.positions:
-                raise
-            refusals.append(error)
-        table_run.note_report(reports[experiment.name])
-    if refusals and not finished:
-        raise refusals[0]
 
 
 async def _run_alone(
@@ -391,21 +330,16 @@ async def _run_alone(
     finished: list[TaskView],
     reports: dict[str, TaskReport | MissingReport],
 ) -> None:
-    """Run an experiment once no overlapping cell is running. The cluster refuses it if another run was quicker."""
+    """Run an experiment. If the cluster refuses it because of another cell, wait for that and try again."""
     while True:
-        await _wait_for_overlapping_tasks(client, [experiment.name], options)
         try:
             return await _run_group(client, [experiment], documents, options, finished, reports)
         except Refused as error:
-            if isinstance(error, Halted) or not await options.table_run.refresh(client, [experiment.name]):
+            other_task = error.details.get("overlappingTask")
+            if other_task is None:
                 raise
-
-
-async def _wait_for_overlapping_tasks(client: Client, experiments: Sequence[str], options: WaitOptions) -> None:
-    """Wait until no other cell that shares a service or a dependency with these experiments is running."""
-    while tasks := await options.table_run.refresh(client, experiments):
-        print_note(f"Waiting for the task {tasks[0]}, which tests the same service or dependency.")
-        await watch_task(client, tasks[0], options.timeout)
+        print_note(describe_overlap(other_task))
+        await watch_task(client, other_task, options.timeout)
 
 
 async def _run_group(
@@ -449,12 +383,10 @@ async def _run_group(
     finally:
         for proxy_check in proxy_checks:
             proxy_check.cancel()
-        if options.reports or options.table_run.positions:
+        if options.reports:
             for experiment, view in zip(group, submitted, strict=False):
                 try:
-                    reports[experiment.name] = await client.report(
-                        view.id, anomalies=bool(options.reports), moved_metrics=False
-                    )
+                    reports[experiment.name] = await client.report(view.id, moved_metrics=False)
                 except RaftchaosError as error:
                     reports[experiment.name] = MissingReport(experiment.name, error)
                     if ran_to_end:

@@ -8,11 +8,15 @@ from typing import TYPE_CHECKING, Final
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, print_note, render
 from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
+    from rich.console import RenderableType
+
     from raftchaos.analytics.results.moved import MovedMetrics
-    from raftchaos.cli.tasks.runner import WaitOptions
     from raftchaos.verdicts.report.junit import MissingReport
     from raftchaos.verdicts.results.report import TaskReport
     from raftchaos.verdicts.results.tasks import TaskView
@@ -34,12 +38,23 @@ def report_to_show(peers: str, output: str, task: TaskView) -> TaskReport | None
         return None
 
 
+def failure_cause_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[RenderableType]:
+    """Return the name and the diagnoses of each failed task that has any."""
+    from raftchaos.cli.views.task import diagnosis_parts
+
+    parts: list[RenderableType] = []
+    for task in tasks:
+        if task.verdict is Verdict.FAILED and (diagnoses := diagnosis_parts(report_to_show(peers, output, task))):
+            parts += [f"[bold]{escape(task.name)}[/]", *diagnoses]
+    return parts
+
+
 def add_moved_metrics(
     peers: str,
     output: str,
     tasks: Sequence[TaskView],
     reports: Sequence[TaskReport | MissingReport],
-    options: WaitOptions,
+    files: Sequence[Path],
 ) -> None:
     """Print the moved metrics of a single task, and add those of all tasks to the reports that were written.
 
@@ -47,13 +62,13 @@ def add_moved_metrics(
     """
     from msgspec.structs import replace
 
-    from raftchaos.cli.files import write_run_report
+    from raftchaos.cli.files import write_reports
     from raftchaos.verdicts.report.junit import MissingReport
 
     should_print = output == "table" and len(tasks) == 1
-    if not (should_print or options.reports):
+    if not (should_print or files):
         return
-    moved_by_task = {task.id: _fetch_moved_metrics(peers, task.id) for task in tasks}
+    moved_by_task = {task.id: fetch_moved_metrics(peers, task.id) for task in tasks}
     if any(moved_by_task.values()):
         completed_reports = [
             report
@@ -61,14 +76,15 @@ def add_moved_metrics(
             else replace(report, moved_metrics=moved_by_task[report.task.id])
             for report in reports
         ]
-        for file in options.reports:
+        for file in files:
             if file.is_file():  # A pipe cannot be written anew.
-                write_run_report(completed_reports, options.table_cells(completed_reports), file)
+                write_reports(completed_reports, file)
     if should_print and (moved := moved_by_task[tasks[0].id]):
         _print_moved_metrics(moved, tasks[0].id)
 
 
-def _fetch_moved_metrics(peers: str, task_id: str) -> MovedMetrics | None:
+def fetch_moved_metrics(peers: str, task_id: str) -> MovedMetrics | None:
+    """Return the metrics that moved during a task, if any. An error is only noted."""
     try:
         return call_peer(peers, lambda client: client.moved_metrics(task_id), warn_if_stale=False)
     except RaftchaosError as error:

@@ -17,9 +17,8 @@ from raftchaos.client.messages.suite_summary import ChangeKind
 from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.dependency_table import summary_text
 from raftchaos.dependency_table.labels import with_unbreakable_parts
-from raftchaos.dependency_table.suite_view import view_of_cells
 from raftchaos.dependency_table.text import NO_EXPERIMENT, DependencyTable, build_table
-from raftchaos.experiments.table_cells import CellStatus, TableCell
+from raftchaos.experiments.table_cells import CellStatus
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -47,11 +46,6 @@ _CHANGE_STYLES: Final = {
     ChangeKind.UNDECIDED: "yellow",
     ChangeKind.NEWLY_PASSED: "green",
 }
-
-
-def table_parts(cells: Sequence[TableCell]) -> list[RenderableType]:
-    """Return the summary and the table of cells that no suite run has tested."""
-    return suite_run_parts(view_of_cells(cells))
 
 
 def suite_run_parts(view: SuiteRunView) -> list[RenderableType]:

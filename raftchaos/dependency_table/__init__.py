@@ -2,7 +2,7 @@
 
 - `cells` judges a cell from the evidence in the report of its task, and the report then carries it.
 - `estimate` says how long a cell will probably take.
-- `run` decides in which order the cells run, and which are skipped.
+- `single_cell` adds the acceptance and the earlier result to a cell that has run by itself.
 - `suite_rules` decides what a suite run does next, and `suite_start` what it takes from earlier runs.
 - `suite_results` judges its tasks, `suite_outcome` counts its cells, and `suite_view` is what its reports show.
 - `summary` gives the share of cells that passed, its trend, the changes, and the failures by their harm.

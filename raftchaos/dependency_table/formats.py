@@ -10,10 +10,7 @@ import msgspec
 from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.dependency_table.document import run_document
 from raftchaos.dependency_table.junit import run_suites
-from raftchaos.dependency_table.suite_view import view_of_cells
-from raftchaos.experiments.table_cells import TableCell
 from raftchaos.reports.writers import render_format
-from raftchaos.verdicts.report.junit import MissingReport
 from raftchaos.verdicts.results.report import FORMAT_VERSION, TaskReport
 
 
@@ -28,12 +25,6 @@ def render_suite_run(view: SuiteRunView, form: str, reports: Sequence[TaskReport
         build_document=lambda: run_document(view, reports),
         build_suites=lambda: run_suites(view, reports),
     )
-
-
-def render(cells: Sequence[TableCell], reports: Sequence[TaskReport | MissingReport], form: str) -> str:
-    """Return the document for cells that no suite run has tested."""
-    task_reports = [report for report in reports if isinstance(report, TaskReport)]
-    return render_suite_run(view_of_cells(cells, task_reports), form, task_reports)
 
 
 def _data(view: SuiteRunView, reports: Sequence[TaskReport]) -> dict[str, Any]:

@@ -113,12 +113,16 @@ def _may_have_gaps(run: SuiteRun) -> bool:
 
 
 def _entry_exit_code(entry: SuiteEntry, cell: TableCell | None) -> int:
-    """Return 0 for an accepted failure and an event that does not apply, and 4 for a cell without a verdict."""
     if entry.result is None:
         return _INCOMPLETE
-    code = entry.result.exit_code
-    if cell is None:
-        return code
+    return entry.result.exit_code if cell is None else cell_exit_code(cell, entry.result.exit_code)
+
+
+def cell_exit_code(cell: TableCell, code: int) -> int:
+    """Return the exit code of a cell whose task has the exit code `code`.
+
+    It is 0 for an accepted failure and an event that does not apply, and 4 for a cell without a verdict.
+    """
     if (code == _FAILED and cell.is_accepted_failure) or (code == _INCOMPLETE and not cell.is_applicable):
         return _PASSED
     return _INCOMPLETE if code == _PASSED and cell.verdict is not Verdict.PASSED else code

@@ -2,21 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-from msgspec.structs import asdict
-
 from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteProgress, SuiteRunRow, SuiteRunView
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun
-from raftchaos.common.verdict import EXIT_CODES, Verdict
-from raftchaos.dependency_table.suite_outcome import count_cells, run_cells, run_counts
+from raftchaos.dependency_table.suite_outcome import run_cells, run_counts
 from raftchaos.dependency_table.suite_rules import next_attempt, overlapping_task, pending_entries
 from raftchaos.dependency_table.summary import summarize
-from raftchaos.experiments.statuses import exit_code
 from raftchaos.experiments.suites import SuiteRunStatus
-from raftchaos.experiments.table_cells import TableCell
-from raftchaos.verdicts.results.report import TaskReport
 
 
 def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
@@ -51,51 +43,6 @@ def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
         resumed_run=run.resumed_run,
         kept_count=sum(entry.result is not None and entry.attempts == 0 for entry in run.entries),
         earlier_runs=earlier_runs,
-    )
-
-
-def view_of_cells(cells: Sequence[TableCell], reports: Sequence[TaskReport] = ()) -> SuiteRunView:
-    """Return the view of cells that a command has run by itself, and of the other tasks among `reports`."""
-    counts = count_cells(cells)
-    tasks = [report.task for report in reports]
-    is_complete = counts.passed + counts.accepted == counts.applicable
-    verdict = Verdict.FAILED if counts.failed else Verdict.PASSED if is_complete else Verdict.INCONCLUSIVE
-    row = SuiteRunRow(
-        id="",
-        suite="Dependencies against faults",
-        status=SuiteRunStatus.FINISHED,
-        stop_reason=None,
-        submitted_ms=min((task.submitted_ms for task in tasks), default=0),
-        ended_ms=max((task.ended_ms for task in tasks), default=None),
-        counts=counts,
-        exit_code=EXIT_CODES[verdict],
-    )
-    names_with_cells = {cell.experiment for cell in cells}
-    return SuiteRunView(
-        **asdict(row),
-        submitted_by="",
-        is_scheduled=False,
-        is_attended=True,
-        window_ends_ms=None,
-        progress=None,
-        summary=summarize(row, cells),
-        has_details=True,
-        cells=tuple(cells),
-        other_experiments=tuple(
-            OtherExperiment(
-                experiment=task.name, task=task.id, exit_code=exit_code(task.status, task.verdict), error=None
-            )
-            for task in tasks
-            if task.name not in names_with_cells
-        ),
-        restarts=(),
-        is_compared=False,
-        covers_system=False,
-        untested=(),
-        gone=(),
-        resumed_run=None,
-        kept_count=0,
-        earlier_runs=(),
     )
 
 

@@ -22,6 +22,8 @@ from raftchaos.onboarding.known_parts import read_known_parts
 SUITE_FILE_NAME: Final = "suite.yaml"
 DEFAULT_SUITE_NAME: Final = "chaos"
 
+_SELECTION_NAME: Final = "selection"
+"""The name for single files. As a run of the default suite, a few cells would replace its latest report."""
 _SUITE_KIND: Final = "ChaosSuite"
 _SUITE_SIGN: Final = re.compile(rb"kind\W+ChaosSuite")
 _MEMBER_KINDS: Final = ("ChaosOrchestration", "ChaosScenario")
@@ -86,7 +88,9 @@ def write_suite_file(folder: Path, consents: Collection[Consent]) -> Path | None
 
 
 def _suite_name(folder: Path | None) -> str:
-    return (folder and sanitize_name(absolute_path(folder).name)) or DEFAULT_SUITE_NAME
+    if folder is None:
+        return _SELECTION_NAME
+    return sanitize_name(absolute_path(folder).name) or DEFAULT_SUITE_NAME
 
 
 def _known_entry(part: SystemPart) -> Json:

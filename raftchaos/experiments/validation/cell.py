@@ -16,7 +16,7 @@ ACCEPTED_ANNOTATION: Final = "raftchaos.io/accepted"
 """The reason for which the user accepts that the cell fails."""
 RUN_ANNOTATION: Final = "raftchaos.io/run-started-ms"
 DIGEST_ANNOTATION: Final = "raftchaos.io/source-digest"
-"""`raftchaos run` adds this and the previous annotation to what it submits. See `CellDefinition`."""
+"""`raftchaos run` of 0.4.0 adds this and the previous annotation to what it submits. See `CellDefinition`."""
 REPAIRED_ANNOTATION: Final = "raftchaos.io/repaired"
 """The names of `raftchaos run --repaired`, one on each line."""
 

@@ -29,6 +29,7 @@ _SERVERS: Final = "10.78.0.1"
 _INSTANCES: Final = (f"10.78.0.2:{cart_service.PORT}", f"10.78.0.3:{cart_service.PORT}")
 FILES: Final = "/run/system"
 """A folder that each host has for itself, and that all its users can write to."""
+_PEER_COMMAND: Final = "raftchaos peer --advertise $(hostname).example --listen 0.0.0.0:7480 --raft-listen 0.0.0.0:7481"
 _NGINX_CONFIG: Final = f"""
 daemon off; pid {FILES}/nginx.pid; error_log stderr; user www-data;
 events {{}}
@@ -69,9 +70,8 @@ class RunningSystem(NamedTuple):
     def start_shops(self, *, is_repaired: bool) -> None:
         """Start both instances of the shop, in place of any that are running."""
         for host in (self.b, self.c):
-            host.run('if [ -n "$SHOP" ]; then kill $SHOP; wait $SHOP || true; fi')
-            start_as(host, "shop", f"shop {_SERVERS} {'repaired' if is_repaired else 'weak'}")
-            host.run("SHOP=$!")
+            stop_shop(host)
+            start_shop(host, is_repaired=is_repaired)
         for instance in _INSTANCES:
             wait_for(self.a, f"curl -fsm 5 http://{instance}/cart")
 
@@ -113,6 +113,28 @@ def running_system(folder: Path, *, is_repaired: bool = True) -> Iterator[Runnin
         yield system
 
 
+def start_shop(host: Host, *, is_repaired: bool = True) -> None:
+    """Start an instance of the shop, without waiting for it."""
+    start_as(host, "shop", f"shop {_SERVERS} {'repaired' if is_repaired else 'weak'}")
+    host.run("SHOP=$!")
+
+
+def stop_shop(host: Host) -> None:
+    """Stop a host's instance of the shop, if it has one."""
+    host.run('if [ -n "$SHOP" ]; then kill $SHOP; wait $SHOP || true; SHOP=; fi')
+
+
+def kill_peer(host: Host) -> None:
+    """Kill the main process of a host's peer."""
+    host.run("kill -KILL $PEER; wait $PEER || true")
+
+
+def restart_peer(host: Host) -> None:
+    """Start a killed peer again, and wait until it is ready."""
+    host.run(f"{_PEER_COMMAND} &>> peer.log &", "PEER=$!")
+    wait_for(host, "raftchaos status --wait")
+
+
 def start_postgres(host: Host, *settings: str) -> None:
     """Start a PostgreSQL that trusts the user `shop`, with further options, and wait until it is ready."""
     installations = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
@@ -137,12 +159,11 @@ def _start_servers(host: Host) -> None:
 
 
 def _start_peers(system: RunningSystem) -> None:
-    peer = "raftchaos peer --advertise $(hostname).example --listen 0.0.0.0:7480 --raft-listen 0.0.0.0:7481"
-    system.a.run(f"{peer} &> peer.log &")
+    system.a.run(f"{_PEER_COMMAND} &> peer.log &", "PEER=$!")
     wait_for(system.a, "raftchaos status --wait")
     (token,) = re.findall(r"RAFTCHAOS_JOIN_TOKEN=\S+", system.a.run("raftchaos token create --join"))
     for host in (system.b, system.c):
-        host.run(f"{token} {peer} --join a.example:7480 &> peer.log &")
+        host.run(f"{token} {_PEER_COMMAND} --join a.example:7480 &> peer.log &", "PEER=$!")
     for host in (system.b, system.c):
         wait_for(host, "raftchaos status --wait")
 

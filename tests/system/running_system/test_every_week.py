@@ -10,33 +10,13 @@ from typing import Any, Final
 
 import pytest
 
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, wait_until
+from tests.support.processes.table_files import cell_document, write
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
 METRIC: Final = "raftchaos_cell_failing_since_timestamp_seconds{"
-
-
-def cell_document(shop: Shop, service: str, *, fails: bool = False, node: str = "node-1") -> dict[str, Any]:
-    """Return an experiment in which the proxy answers with errors. It fails if the probe must pass meanwhile."""
-    probe = {
-        "name": "the shop answers",
-        "type": "http",
-        "parameters": {"url": f"http://127.0.0.1:{shop.ports['node-1']}/node-1"},
-        "during": ["before", "chaos", "after"] if fails else ["before", "after"],
-        "timeoutSeconds": 10,
-    }
-    document = orchestration("parallel", [outage("errors", 60 if fails else 4)], {"names": [node]}, steadyState=[probe])
-    annotations = CellPosition(service, "web", FaultKind.ERRORS).to_annotations()
-    document["metadata"] = {"name": service, "annotations": annotations}
-    return document
-
-
-def write(folder: Path, document: dict[str, Any]) -> None:
-    folder.mkdir(exist_ok=True)
-    (folder / f"{document['metadata']['name']}.json").write_text(json.dumps(document))
 
 
 def start_run(peer: PeerProcess, *words: str) -> subprocess.Popen[str]:

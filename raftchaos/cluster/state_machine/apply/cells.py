@@ -34,6 +34,7 @@ def check_overlap(transaction: Transaction, experiment: ResolvedOrchestration) -
                 results.REFUSED,
                 f"the task {task.id} is testing the same service or dependency",
                 hint="try again when it has ended; `raftchaos run --wait` waits for that",
+                overlappingTask=task.id,
             )
     return None
 
