@@ -44,7 +44,9 @@ def restart_experiment(
     """
     assert broken.cell is not None
     service = broken.cell.service
-    steps = [step for experiment in (broken, *others) for step in experiment.steps if service in step.services]
+    related = [broken, *(other for other in others if other.environment == broken.environment)]
+    steps = [step for experiment in related for step in experiment.steps if service in step.services]
+    source = broken  # The experiment that the fault comes from. Its need for approval comes with it.
     if any(step.pod_rules for step in steps):
         namespace, _, _ = service.partition("/")
         fault = ResolvedFault(pod_kill.FAULT.type, {"service": service}, one_shot=True)
@@ -52,8 +54,7 @@ def restart_experiment(
         targets = TargetRule()
     else:
         own_restart = ResolvedFault(process_restart.FAULT.type, {"service": service}, one_shot=True)
-        faults = (fault for step in steps for fault in step.faults)
-        fault = next((fault for fault in faults if fault.restarted_service == service), own_restart)
+        source, fault = _find_restart(related, service) or (broken, own_restart)
         pod_rules = ()
         targets = TargetRule(tuple(nodes)) if nodes else broken.targets
     step = ResolvedStep("restarts", fault.type, (fault,), float(RESTART_SECONDS), pod_rules=pod_rules)
@@ -70,13 +71,24 @@ def restart_experiment(
             replace(probe, during=(ProbePhase.AFTER,)) for probe in filter(_is_page, broken.steady_state)
         ),
         recovery_timeout_seconds=broken.recovery_timeout_seconds,
-        require_approval=broken.require_approval,
+        require_approval=broken.require_approval or source.require_approval,
         environment=broken.environment,
         impersonation=broken.impersonation,
         namespace=broken.namespace,
         consents=(Consent.RESTART_SERVICE.value,),
         secrets=broken.secrets,
     )
+
+
+def _find_restart(
+    experiments: Iterable[ResolvedOrchestration], service: str
+) -> tuple[ResolvedOrchestration, ResolvedFault] | None:
+    """Return the first experiment that restarts a service, and its fault that does."""
+    for experiment in experiments:
+        for fault in (fault for step in experiment.steps for fault in step.faults):
+            if fault.restarted_service == service:
+                return experiment, fault
+    return None
 
 
 def _is_page(probe: ResolvedProbe) -> bool:

@@ -65,6 +65,22 @@ def test_only_the_command_for_that_service_is_used(service: str, command: list[s
     assert (fault.restarted_service, fault.parameters.get("command")) == ("shop", command)
 
 
+def restarting(*command: str, **spec: object) -> ResolvedOrchestration:
+    step = {"scenario": "process_restart", "parameters": {"service": "shop", "command": command}}
+    return experiment(step=step, **spec)
+
+
+def test_a_borrowed_command_keeps_its_need_for_approval() -> None:
+    other = replace(restarting("restart-it"), require_approval=True)
+    assert restart_experiment(experiment(), others=[other]).require_approval
+
+
+def test_no_command_is_borrowed_from_another_environment() -> None:
+    other = restarting("restart-production", environment="production")
+    (fault,) = restart_experiment(experiment(environment="staging"), others=[other]).steps[0].faults
+    assert "command" not in fault.parameters
+
+
 def test_the_consent_for_dependencies_does_not_cover_the_service() -> None:
     access = TrafficAccess(restarted_service="shop")
     check_access(access, [Consent.RESTART_SERVICE], allows_link_local=False)
