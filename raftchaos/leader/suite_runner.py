@@ -23,6 +23,7 @@ from raftchaos.common.errors import ApiServerFailed, NodeTooSlow, NoQuorum, Outc
 from raftchaos.dependency_table import suite_results, suite_rules, suite_start
 from raftchaos.dependency_table.suite_outcome import run_outcome
 from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, ResolvedSuite, StopReason
 from raftchaos.experiments.table_cells import TableCell
 from raftchaos.leader.schedule_warnings import MAX_WAIT_SECONDS, ClusterWarnings, describe_obstacle, obstacle_for
@@ -125,6 +126,9 @@ class SuiteRunner:
             task = state.tasks.get(run.current_task)
             if task is None:
                 return commands.RecordSuiteResult(state.term, run.id, await self._result(state, run, run.current_task))
+            is_yet_to_begin = task.status is TaskStatus.AWAITING_APPROVAL and run.stop_reason is None
+            if is_yet_to_begin and _is_abandoned(state, run, now_ms):
+                return _stop(state, run, StopReason.ABANDONED)
             is_overdue = run.is_out_of_time(now_ms) and task.awaits_verdict
             return _stop(state, run, StopReason.OUT_OF_TIME) if is_overdue else None
         if run.stop_reason is not None:
@@ -136,9 +140,7 @@ class SuiteRunner:
         if run.is_out_of_time(now_ms):
             return _stop(state, run, StopReason.OUT_OF_TIME)
         if run.lacks_lease(now_ms):
-            # No renewal could arrive while the cluster had no leader.
-            could_renew = now_ms >= state.leader_ms + 1000 * SUITE_LEASE_SECONDS
-            return _stop(state, run, StopReason.ABANDONED) if could_renew else None
+            return _stop(state, run, StopReason.ABANDONED) if _is_abandoned(state, run, now_ms) else None
         if attempt is None:
             return await self._begin(state, run)
         return await self._start(state, run, attempt)
@@ -226,6 +228,12 @@ def _in_run(experiment: ResolvedOrchestration, run: SuiteRun) -> ResolvedOrchest
 
 def _stop(state: ClusterState, run: SuiteRun, reason: StopReason) -> commands.StopSuiteRun:
     return commands.StopSuiteRun(state.term, run.id, reason, _STOP_MESSAGES[reason])
+
+
+def _is_abandoned(state: ClusterState, run: SuiteRun, now_ms: int) -> bool:
+    # No renewal could arrive while the cluster had no leader.
+    could_renew = now_ms >= state.leader_ms + 1000 * SUITE_LEASE_SECONDS
+    return run.lacks_lease(now_ms) and could_renew
 
 
 def _finish(state: ClusterState, run: SuiteRun) -> commands.FinishSuiteRun:

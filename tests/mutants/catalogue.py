@@ -166,10 +166,10 @@ MUTANTS = (
     ),
     Mutant(
         "a suite run whose command is gone ends",
-        "leader.suite_runner:SuiteRunner._next_command",
-        "ABANDONED",
+        "leader.suite_runner:_is_abandoned",
+        "",
         SUITE_SEEDS,
-        "return None",
+        "return False",
     ),
     Mutant(
         "a scheduled suite adds no fault to a node with a warning",

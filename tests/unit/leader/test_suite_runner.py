@@ -281,6 +281,20 @@ def test_an_attended_run_starts_nothing_without_its_lease(cluster: SuiteCluster)
     assert (cluster.started, view.stop_reason, view.counts.passed) == ([SLOW, DOWN], StopReason.ABANDONED, 2)
 
 
+def test_a_task_that_awaits_approval_ends_with_the_lease(cluster: SuiteCluster) -> None:
+    cluster.begin(suite_of(cell_experiment(SLOW, require_approval=True)), is_attended=True)
+    cluster.advance(30)
+    assert (cluster.view().stop_reason, cluster.state.tasks) == (StopReason.ABANDONED, {})
+
+
+def test_a_kept_task_awaits_its_approval_without_the_lease(cluster: SuiteCluster) -> None:
+    cluster.begin(suite_of(cell_experiment(SLOW, require_approval=True)), is_attended=True)
+    cluster.advance(5)
+    cluster.must(c.CancelSuiteRun(RUN, keeps_task=True))
+    cluster.advance(30)
+    assert [task.status for task in cluster.state.tasks.values()] == [TaskStatus.AWAITING_APPROVAL]
+
+
 def test_a_lease_that_expired_without_a_leader_can_still_be_renewed(cluster: SuiteCluster) -> None:
     cluster.begin(suite_of(SLOW), is_attended=True)
     cluster.now_ms += 60_000
