@@ -102,7 +102,7 @@ def _exit_code(state: ClusterState, run: SuiteRun) -> int:
         return Refused.spec.exit_code
     cells_by_name = {cell.experiment: cell for cell in run_cells(run)}
     codes = [_entry_exit_code(entry, cells_by_name.get(entry.experiment)) for entry in run.entries]
-    if _may_have_gaps(run):
+    if _may_have_gaps(run) or any(is_gone(run, entry) for entry in run.entries):  # A kept result may be a pass.
         codes.append(_INCOMPLETE)
     return max(codes, key=_EXIT_CODES_BY_SEVERITY.index)
 

@@ -46,8 +46,8 @@ LOGGER = logging.getLogger(__name__)
 class SuiteSupport:
     """What the runner needs from the other nodes, and from the code that writes experiments."""
 
-    compare: Callable[[ResolvedSuite], Awaitable[Comparison]]
-    """Watches the running system, and returns how it differs from a suite."""
+    compare: Callable[[ResolvedSuite], Awaitable[Comparison | None]]
+    """Watches the running system, and returns how it differs from a suite, or None if that is not known."""
     estimate_seconds: Callable[[ResolvedOrchestration], float]
     restart_experiment: Callable[[ClusterState, SuiteRun, SuiteEntry], ResolvedOrchestration]
     """Returns the experiment that restarts the service which an entry has left broken."""

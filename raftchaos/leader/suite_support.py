@@ -28,8 +28,13 @@ MapReader = Callable[[int], Awaitable[ServiceMap]]
 """A function that lets all nodes watch their connections for some seconds. It may raise `Busy`."""
 
 
-async def compare_with_system(read_map: MapReader, suite: ResolvedSuite) -> Comparison:
-    """Watch the running system, and return how it differs from a suite. Raises `Busy` if it never gets its turn."""
+async def compare_with_system(
+    read_map: MapReader, suite: ResolvedSuite, is_live: Callable[[str], bool]
+) -> Comparison | None:
+    """Watch the running system, and return how it differs from a suite. Raises `Busy` if it never gets its turn.
+
+    The result is None if nothing untested was found, but a node that `is_live` has not said what it runs.
+    """
     cells = [experiment.cell for experiment in suite.experiments if experiment.cell is not None]
     discovered_cells = [
         experiment.cell for experiment in suite.experiments if experiment.cell and _selects_its_service(experiment)
@@ -43,6 +48,8 @@ async def compare_with_system(read_map: MapReader, suite: ResolvedSuite) -> Comp
         # Whoever can read the result of a Kubernetes resource may have no access to other namespaces.
         namespaces = {_namespace_of(cell.service) for cell in cells}
         untested = tuple(part for part in untested if _namespace_of(part.service) in namespaces)
+    if not untested and any(is_live(node.name) for node in service_map.missing_nodes):
+        return None
     return Comparison(untested=_first_that_fit(untested), untested_count=len(untested), gone=_first_that_fit(gone))
 
 

@@ -18,6 +18,7 @@ from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.events import EventFeed
 from raftchaos.api.server import ApiServer
 from raftchaos.cluster.autopilot.members import Departure
+from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import HostEnvironmentError
@@ -280,7 +281,7 @@ class Peer:
             ask_for_warnings=lambda: survey_cluster(peer_context, own_warnings, self.health_reports),
         )
         suite_support = SuiteSupport(
-            compare=lambda suite: compare_with_system(self.service_mapper.service_map, suite),
+            compare=lambda suite: compare_with_system(self.service_mapper.service_map, suite, self._is_live),
             estimate_seconds=estimate_seconds,
             restart_experiment=restart_after,
             resolve_pods=self._api_backend.resolve_pods,
@@ -355,6 +356,10 @@ class Peer:
 
     def _has_ca_key(self) -> bool:
         return self._certificate_manager is None or self._certificate_manager.has_ca_key()
+
+    def _is_live(self, name: str) -> bool:
+        node = self.machine.state.nodes.get(name)
+        return node is not None and node.status is not NodeStatus.FAILED
 
     def _cluster_addresses(self) -> tuple[str, ...]:
         nodes = self.machine.state.nodes.values()

@@ -220,6 +220,12 @@ def test_a_resumed_run_keeps_the_unchanged_results_whatever_its_name(cluster: Su
     assert view.cells[0].earlier is None
 
 
+def test_a_kept_pass_does_not_hide_that_its_service_is_gone(cluster: SuiteCluster) -> None:
+    cluster.complete(suite_of(SLOW, OTHER), "first")
+    cluster.comparison = Comparison(gone=(SystemPart("mail"),))
+    assert cluster.complete(suite_of(SLOW, OTHER), resume=True).exit_code == 4
+
+
 def test_without_an_earlier_run_all_experiments_run(cluster: SuiteCluster) -> None:
     assert cluster.complete(suite_of(SLOW), resume=True).resumed_run is None
     assert cluster.started == [SLOW]

@@ -10,6 +10,7 @@ from raftchaos.cluster.state.suite_runs import MAX_COMPARISON_BYTES, Comparison,
 from raftchaos.common.errors import Busy
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.records.record import pack
+from raftchaos.common.schema.api_body import MissingNode
 from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
@@ -28,7 +29,7 @@ def selecting(service: str) -> ResolvedOrchestration:
     return orchestration("parallel", step("one", faults=faults), cell=CellDefinition(service, "db", "slow"))
 
 
-def compare(suite: ResolvedSuite, *answers: ServiceMap | Busy) -> Comparison:
+def compare(suite: ResolvedSuite, *answers: ServiceMap | Busy) -> Comparison | None:
     remaining = list(answers)
     results = []
 
@@ -39,7 +40,7 @@ def compare(suite: ResolvedSuite, *answers: ServiceMap | Busy) -> Comparison:
         return answer
 
     async def main() -> None:
-        results.append(await compare_with_system(read_map, suite))
+        results.append(await compare_with_system(read_map, suite, lambda node: node != "dead"))
 
     run_virtually(main)
     return results[0]
@@ -50,6 +51,13 @@ def test_the_comparison_waits_for_a_busy_node() -> None:
     assert comparison == Comparison((SystemPart("mail"),), 1, (SystemPart("shop"),))
 
 
+def test_a_live_node_that_does_not_answer_may_run_something_untested() -> None:
+    suite = suite_of(selecting("shop"), known=())
+    partial_map = replace(map_of_links("shop db"), missing_nodes=(MissingNode("n2", "it is busy"),))
+    assert compare(suite, partial_map) is None
+    assert compare(suite, replace(partial_map, missing_nodes=(MissingNode("dead", "it is down"),))) == Comparison()
+
+
 def test_a_cell_whose_service_is_only_a_label_is_never_gone() -> None:
     assert compare(suite_of("shop-db-slow")) == Comparison()
     assert compare(suite_of("shop-db-slow", known=()), map_of_links("sshd db")) == Comparison()
@@ -58,6 +66,7 @@ def test_a_cell_whose_service_is_only_a_label_is_never_gone() -> None:
 def test_a_long_list_is_cut_but_counted() -> None:
     service_map = map_of_links("shop db", *(f"{'s' * 200}{number} db" for number in range(200)))
     comparison = compare(suite_of(selecting("shop"), known=()), service_map)
+    assert comparison is not None
     assert 0 < len(comparison.untested) < comparison.untested_count == 200
     assert len(pack(comparison)) <= MAX_COMPARISON_BYTES
 
@@ -65,7 +74,7 @@ def test_a_long_list_is_cut_but_counted() -> None:
 def test_the_suite_of_a_kubernetes_user_names_nothing_in_other_namespaces() -> None:
     experiment = replace(selecting("shop/web"), impersonation=Impersonation("alice"))
     comparison = compare(suite_of(experiment, known=()), map_of_links("shop/web db", "shop/cart db", "bank/ledger db"))
-    assert (comparison.untested, comparison.untested_count) == ((SystemPart("shop/cart"),), 1)
+    assert comparison == Comparison((SystemPart("shop/cart"),), 1)
 
 
 def test_a_service_is_restarted_where_it_was_seen_to_break() -> None:
