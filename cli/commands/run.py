@@ -304,7 +304,8 @@ def _check_repaired(repaired: Sequence[str], experiments: Sequence[Document]) ->
     names = {name for cell in cell_positions(experiments).values() for name in (cell.service, cell.dependency)}
     for experiment in experiments:
         probes = experiment.data["spec"].get("steadyState") or ()
-        names.update(probe["parameters"]["service"] for probe in probes if probe["type"] == service.PROBE.type)
+        # A probe that names an objective has no type.
+        names.update(probe["parameters"]["service"] for probe in probes if probe.get("type") == service.PROBE.type)
     if unknown := [name for name in repaired if name not in names]:
         raise UsageError(
             f"--repaired names {unknown[0]}, which none of these experiments tests",

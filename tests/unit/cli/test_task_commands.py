@@ -260,6 +260,13 @@ async def test_waiting_for_a_schedule_is_refused_with_a_hint_to_trigger_it(
     assert list(served.peers[0].state.schedules) == ["slow-payments"]
 
 
+async def test_repaired_is_checked_beside_a_probe_that_names_an_objective(ask: AsyncCliRunner, tmp_path: Path) -> None:
+    file = tmp_path / "objective.yaml"
+    file.write_text(f"{LATENCY_EXPERIMENT}  steadyState: [{{objective: queues}}]\n")
+    result = await ask("run", str(file), "--repaired", "shop")
+    assert (result.code, "--repaired names shop" in result.err) == (2, True)
+
+
 async def test_the_service_of_a_schedule_can_be_called_repaired(
     served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path
 ) -> None:
