@@ -34,7 +34,9 @@ _COMMON_WORD_LIST: Final = """
 _COMMON_WORDS: Final = frozenset(_COMMON_WORD_LIST.encode().split())
 _ALL_WORDS: Final = _COMMON_WORDS.union(API_VOCABULARY.encode().split())
 _OWNER_LIST: Final = """
-    account author company customer employee member org organization people player profile repo team tenant u user
+    account agent applicant author buyer candidate client company contact customer doctor driver employee friend guest
+    member org organization owner patient people person player profile repo seller staff student subscriber teacher team
+    tenant u user vendor
 """
 _OWNERS: Final = frozenset(_OWNER_LIST.encode().split())
 """A name is likely to follow these words, and it may be an English word. So only a common word is shown there."""

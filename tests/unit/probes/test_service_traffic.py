@@ -344,6 +344,7 @@ def test_a_new_address_that_a_fault_gives_out_is_the_dependencys(version: int) -
         (b"/.well-known/openid-configuration", "/.well-known/openid-configuration"),
         (b"/oauth2/v1beta1/token", "/oauth2/v1beta1/token"),
         (b"/users/shadow/settings", "/users/sh****/settings"),
+        (b"/patients/shadow", "/patients/sh****"),
         (b"/wiki/alice-and-the-secret", "/wiki/{id}"),
         (b"/invite/correct-horse-battery-staple", "/invite/{id}"),
         (b"/invite/v2secret", "/invite/{id}"),
