@@ -179,29 +179,41 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
             raise ValueError("the variables are not plain data, or are nested too deeply")
 
     @cached_property
-    def steps_for_nodes(self) -> tuple[ResolvedStep, ...]:
-        """The steps, each with what it needs to know of the experiment, because a node receives only its step."""
+    def _steps_with_settings(self) -> tuple[ResolvedStep, ...]:
         steps = self.steps
         if self.impersonation:
             steps = tuple(replace(step, impersonation=self.impersonation) for step in steps)
         if self.consents:
             steps = tuple(step.with_consents(self.consents) for step in steps)
-        # An address with a placeholder cannot be parsed, and no node will receive such a step.
-        if any(step.has_packet_fault for step in steps) and not self.missing_secrets:
-            traffic = find_verdict_traffic(self.steady_state, self.load)
-            steps = tuple(step.with_verdict_traffic(traffic) if step.has_packet_fault else step for step in steps)
         if self.environment:
             steps = tuple(step.with_environment(self.environment) for step in steps)
         return steps
 
     @cached_property
+    def steps_for_nodes(self) -> tuple[ResolvedStep, ...]:
+        """The steps, each with what it needs to know of the experiment, because a node receives only its step.
+
+        This reads the catalog of probes, so it is not for the state machine.
+        """
+        steps = self._steps_with_settings
+        # An address with a placeholder cannot be parsed, and no node will receive such a step.
+        if any(step.has_packet_fault for step in steps) and not self.missing_secrets:
+            traffic = find_verdict_traffic(self.steady_state, self.load)
+            steps = tuple(step.with_verdict_traffic(traffic) if step.has_packet_fault else step for step in steps)
+        return steps
+
+    @cached_property
     def redirects(self) -> tuple[ResolvedStep, ...]:
         """The redirects that the steps need, each as the step that a node receives."""
-        return redirect_steps(self.steps_for_nodes)
+        return redirect_steps(self._steps_with_settings)
 
     def step_of(self, run: RunId) -> ResolvedStep:
         """Return the step or the redirect that a run executes. Raises `IndexError` unless `has_step_of(run)`."""
         return (self.redirects if run.is_redirect else self.steps_for_nodes)[run.step]
+
+    def stored_step_of(self, run: RunId) -> ResolvedStep:
+        """Return `step_of(run)` without the destinations of the probes, which only the catalog can tell apart."""
+        return (self.redirects if run.is_redirect else self._steps_with_settings)[run.step]
 
     def has_step_of(self, run: RunId) -> bool:
         """Return whether the experiment has the step or the redirect that a run's ID names."""

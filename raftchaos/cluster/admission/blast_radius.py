@@ -49,7 +49,7 @@ def fault_keys(state: ClusterState, run: Run) -> frozenset[str]:
     task = state.tasks.get(run.id.task)
     if task is None or not task.orchestration.has_step_of(run.id):
         return frozenset()
-    step = task.orchestration.step_of(run.id)
+    step = task.orchestration.stored_step_of(run.id)
     return frozenset(fault.type if step.pod_rules else _key_with_matcher(fault) for fault in step.faults)
 
 
@@ -70,7 +70,7 @@ def pods_of(state: ClusterState, runs: Iterable[Run]) -> set[str]:
         pod.uid
         for run, task in runs_with_tasks
         if task is not None
-        for pod in task.orchestration.step_of(run.id).pods_on(run.node)
+        for pod in task.orchestration.stored_step_of(run.id).pods_on(run.node)
     }
 
 

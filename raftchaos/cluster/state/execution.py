@@ -31,7 +31,7 @@ class ExecutionState(Struct, frozen=True):
 
     def fault_types_of(self, run: RunId) -> tuple[str, ...]:
         """Return the types of the faults of a run of an unfinished task."""
-        return tuple(fault.type for fault in self.tasks[run.task].orchestration.step_of(run).faults)
+        return tuple(fault.type for fault in self.tasks[run.task].orchestration.stored_step_of(run).faults)
 
     def runs_of(self, task: str) -> list[Run]:
         """Return the runs of a task's steps, sorted by ID."""

@@ -53,5 +53,4 @@ FAULT = HostFaultType(
     activity_phrase="when deleting it",
     affects_calls_unevenly=False,
     stays_in_pods=True,
-    restarts_by_name=True,
 )

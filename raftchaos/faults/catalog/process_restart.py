@@ -91,5 +91,4 @@ FAULT = HostFaultType(
     activity_phrase="when restarting it",
     example={"unit": "checkout.service"},
     affects_calls_unevenly=False,
-    restarts_by_name=True,
 )

@@ -11,8 +11,3 @@ class HostFaultType(FaultType, frozen=True, kw_only=True):
     implementation: str
     """The name of the module whose `make(host)` creates the fault. Validation never imports it."""
     affects_calls_unevenly: bool
-    restarts_by_name: bool = False
-    """Whether the fault restarts its `service` or its `dependency`, instead of acting on the calls between them.
-
-    Plug-ins lack this trait, because all nodes must decide alike about a task, whatever they have installed.
-    """

@@ -16,7 +16,6 @@ from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.records.record import Count, Finite, Record, is_plain
 from raftchaos.faults.parameters.common_parameters import CommonParameters, is_address
-from raftchaos.faults.parameters.host_fault_type import HostFaultType
 from raftchaos.faults.spec.registry import traits_of
 from raftchaos.faults.spec.verdict_traffic import VerdictTraffic
 from raftchaos.proxy.spec.kubelet_probes import KubeletProbe
@@ -25,6 +24,11 @@ MAX_SEED: Final = 2**53 - 1  # The largest integer that every JSON parser repres
 _Duration = Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)]
 DelaySeconds = Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
 _Retries = Annotated[int, Meta(ge=0, le=limits.MAX_STEP_RETRIES)]
+_RESTART_FAULTS: Final = ("pod_kill", "process_restart")
+"""The faults that restart their `service` or their `dependency`, instead of acting on the calls between them.
+
+This is part of the stored format, and therefore no trait: the digest of a stored experiment depends on it.
+"""
 _UNEVEN_PARAMETERS: Final = ("sample", "jitterMs", "quantiles", "corruptRate", "corruptPercent", "reorderPercent")
 """The parameters that make the effect of a fault differ from call to call."""
 
@@ -127,8 +131,7 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
 
     @property
     def _restarts_by_name(self) -> bool:
-        traits = traits_of(self.type)
-        return isinstance(traits, HostFaultType) and traits.restarts_by_name
+        return self.type in _RESTART_FAULTS
 
     @property
     def target_service(self) -> str | None:

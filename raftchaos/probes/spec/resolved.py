@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import Record, is_plain
-from raftchaos.probes.catalog import http, probe_traits
+from raftchaos.probes.catalog import http, probe_traits, service
 from raftchaos.probes.catalog.base import EvidenceSource, ProbeType, SampleKind
 from raftchaos.probes.spec.load_parameters import LoadParameters
 
@@ -113,13 +113,13 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     @property
     def watches_service(self) -> bool:
         """Whether the probe records a service's activity, instead of making checks."""
-        return self.traits.samples is SampleKind.SERVICE_ACTIVITY
+        return self.type == service.PROBE.type  # The state machine asks this, and must not look up traits.
 
     @property
     def watched_service(self) -> str | None:
         """The service of a `service` probe, or None for any other type."""
-        service: str | None = self.parameters.get("service") if self.watches_service else None
-        return service
+        name: str | None = self.parameters.get("service") if self.watches_service else None
+        return name
 
     @property
     def watched_dependency(self) -> str | None:

@@ -20,7 +20,7 @@ IDENTIFIER_MODULES = (
     "raftchaos.faults.results.early_end_reasons",
 )
 """The modules whose strings are stored identifiers, although some of them read like sentences."""
-_UNIMPORTABLE = re.compile(r"raftchaos\.experiments\.(evaluation|report)\b.*|.*\.(sentences|wording)")
+_UNIMPORTABLE = re.compile(r"raftchaos\.verdicts\.(evaluation|report)\b.*|.*\.(sentences|wording)")
 _TWO_WORDS = re.compile(r"[a-z]{2} [a-z]{2}")
 _get_original_code = SourceFileLoader.get_code
 
@@ -37,11 +37,18 @@ def _get_reworded_code(loader: SourceFileLoader, name: str) -> CodeType | None:
     return compile(tree, loader.path, "exec", dont_inherit=True)
 
 
+def _refuse_catalog_modules(event: str, arguments: tuple[object, ...]) -> None:
+    """Let the declaration of a fault or a probe fail to load, as it may while an upgrade replaces the files."""
+    if event == "open" and "/catalog/" in str(arguments[0]):
+        raise ImportError(f"the state machine has read {arguments[0]}")
+
+
 def main() -> None:
     """Apply the entries from the standard input."""
     SourceFileLoader.get_code = _get_reworded_code
     from raftchaos.cluster.state_machine.machine import ReplicatedState
 
+    sys.addaudithook(_refuse_catalog_modules)
     machine = ReplicatedState()
     results = [machine.apply(entry) for entry in pickle.load(sys.stdin.buffer)]
     print(machine.state_hash(), *(result["error"] for result in results if not result["ok"]), sep="\n")

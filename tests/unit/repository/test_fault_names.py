@@ -28,8 +28,9 @@ MAY_NAME_FAULTS = (
     "raftchaos/scan/",
     # This recommends other faults for the errors that only a client can raise.
     "raftchaos/proxy/catalog/mysql_error.py",
-    # This list decides how a stored log is applied, so no fault may ever join it.
+    # These lists decide how a stored log is applied, so no fault may ever join them.
     "raftchaos/cluster/admission/capability.py",
+    "raftchaos/faults/spec/resolved.py",
 )
 
 

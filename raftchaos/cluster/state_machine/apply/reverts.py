@@ -34,7 +34,7 @@ def record_failed_revert(transaction: Transaction, run: Run) -> None:
 def record_lost_run(transaction: Transaction, live_run: Run) -> None:
     """Record that the cluster has just ended a live run without a report from its node."""
     run_id = live_run.id
-    if transaction.tasks[run_id.task].orchestration.step_of(run_id).one_shot:
+    if transaction.tasks[run_id.task].orchestration.stored_step_of(run_id).one_shot:
         return  # There is nothing to revert.
     run = replace(transaction.runs[run_id], targets=live_run.targets)
     transaction.unreverted_runs.put(run_id, UnrevertedRun(run, transaction.base.fault_types_of(run_id)))

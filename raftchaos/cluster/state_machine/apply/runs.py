@@ -287,7 +287,7 @@ def _check_start_request(
 
 
 def _check_node_capability(node: Node, task: Task, run: Run) -> CommandResult | None:
-    unsupported_reasons = capability.unsupported_reasons(node, [task.orchestration.step_of(run.id)])
+    unsupported_reasons = capability.unsupported_reasons(node, [task.orchestration.stored_step_of(run.id)])
     if unsupported_reasons:
         return results.refuse(results.REFUSED, f"{node.name} cannot run the step: {join_names(unsupported_reasons, 3)}")
     # The node's environment, such as staging or production, may have changed since the task was submitted.
@@ -330,7 +330,7 @@ def _bounded_loss(run: Run, reported: TargetLoss | None) -> TargetLoss | None:
 def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
     """Return the reported effects, at most one per fault, each within the limits for counters."""
     task = transaction.tasks.get(run.id.task)
-    fault_count = 0 if task is None else len(task.orchestration.step_of(run.id).faults)
+    fault_count = 0 if task is None else len(task.orchestration.stored_step_of(run.id).faults)
     return tuple(map(_bounded_effect, command.effects[:fault_count]))
 
 

@@ -1,11 +1,13 @@
-"""Tests that neither the wording of a release nor its evaluation has any part in the state that a log produces."""
+"""Tests that the wording, the evaluation and the catalogs of a release have no part in the state of a log."""
 
 from __future__ import annotations
 
 import pickle
 import subprocess
 import sys
+from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
 from raftchaos.cluster.state import run_reasons
@@ -16,8 +18,10 @@ from raftchaos.common.text import clip, shorten_message
 from raftchaos.experiments.resolved import HookAt, OnNoTargets, ResolvedHook
 from raftchaos.experiments.schedules import Schedule, ScheduleTiming
 from raftchaos.faults.results import early_end_reasons
+from raftchaos.faults.spec.resolved import PodRule, ResolvedFault
+from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.core import reworded_release
-from tests.support.core.state_machine_driver import PROBE_FAILED, StateMachineDriver, orchestration, probe
+from tests.support.core.state_machine_driver import PROBE_FAILED, StateMachineDriver, orchestration, probe, step
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.probe_results import STATUS_503
 
@@ -63,6 +67,12 @@ def eventful_cluster() -> StateMachineDriver:
     return driver
 
 
+def apply_in_other_release(log: list[Any]) -> list[str]:
+    """Return the hash of the state that `reworded_release` gets from a log, and the messages of its refusals."""
+    command = [sys.executable, "-m", reworded_release.__name__]
+    return subprocess.check_output(command, input=pickle.dumps(log), cwd=REPOSITORY_ROOT).decode().splitlines()
+
+
 def test_a_log_gives_the_same_state_with_other_sentences_and_without_the_evaluation() -> None:
     # With request IDs, the results are part of the state too.
     log = [entry._replace(request_id=f"request-{entry.index}") for entry in eventful_cluster().log]
@@ -71,13 +81,33 @@ def test_a_log_gives_the_same_state_with_other_sentences_and_without_the_evaluat
         machine.apply(entry)
     assert len(machine.state.finished_tasks) == 5
 
-    command = [sys.executable, "-m", reworded_release.__name__]
-    output = subprocess.check_output(command, input=pickle.dumps(log), cwd=REPOSITORY_ROOT)
-
-    state_hash, *refusals = output.decode().splitlines()
+    state_hash, *refusals = apply_in_other_release(log)
     assert refusals
     assert all(reworded_release.MARK in message for message in refusals)
     assert state_hash == machine.state_hash()
+
+
+@pytest.mark.parametrize(
+    ("fault", "check"),
+    [
+        (ResolvedFault("latency", {"spareScrapes": True}), ResolvedProbe("p", "tcp", {"address": "db:5432"}, {})),
+        (ResolvedFault("latency", {"service": "shop", "dependency": "redis"}), probe()),
+    ],
+)
+def test_a_log_gives_the_same_state_without_the_catalogs(fault: ResolvedFault, check: ResolvedProbe) -> None:
+    driver = StateMachineDriver(1)
+    experiment = orchestration(steps=(step("one", faults=(fault,)),), steady_state=(check,))
+    driver.accept("task", replace(experiment, secrets={"PASSWORD": "correct horse"}))
+    driver.finish("task")
+    driver.must(c.SaveSchedule(Schedule("nightly", experiment, ScheduleTiming(cron="0 2 * * *"), next_due_ms=1)))
+    pod_step = replace(experiment.steps[0], pod_rules=(PodRule("shop", is_default=True),))
+    driver.do(c.SubmitTask("task", replace(experiment, steps=(pod_step,))))
+    machine = ReplicatedState()
+    log = [entry._replace(request_id=f"request-{entry.index}") for entry in driver.log]
+    for entry in log:
+        machine.apply(entry)
+
+    assert apply_in_other_release(log)[0] == machine.state_hash()
 
 
 def test_the_stored_reasons_of_runs_keep_their_spelling() -> None:
