@@ -285,7 +285,7 @@ def _conclude_cell(peers: str, experiment: Document, task: TaskView, task_code: 
 
     async def fetch_cell(client: Client) -> TableCell | None:
         report = await client.report(task.id, anomalies=False, moved_metrics=False)
-        return single_cell(report, acceptance_in(experiment.data["metadata"]["annotations"]), await client.table())
+        return single_cell(report, acceptance_in(experiment.data["metadata"]["annotations"]), await client.matrix())
 
     cell = call_peer(peers, fetch_cell)
     if cell is None:

@@ -30,7 +30,7 @@ class DiscoveryCalls(ClientBase):
         service_map: ServiceMap = await self._transport.call(request, timeout=timeout, attempt_timeout=timeout)
         return service_map
 
-    async def table(self) -> Matrix:
+    async def matrix(self) -> Matrix:
         """Return the latest results of each service under each fault at each of its dependencies."""
         return await self._get("/matrix", Matrix, fresh=True)
 
