@@ -44,8 +44,9 @@ def write_suite(host: Host) -> None:
     files = {file.stem.partition("-")[2]: file for file in (folder / "shop").rglob("?-shop-*.yaml")}
     for name in files.keys() - {CELL_BEFORE_MOVE, *CELLS_AFTER_MOVE}:
         files[name].unlink()
+    parameters = {"interface": "wire", "ports": 8000, "delayMs": 5}
     delay = {"name": "delay", "scenario": "network_delay", "durationSeconds": 20}
-    interlude = orchestration("parallel", [{**delay, "parameters": {"ports": 8000, "delayMs": 5}}], {"names": ["a"]})
+    interlude = orchestration("parallel", [{**delay, "parameters": parameters}], {"names": ["a"]})
     interlude["metadata"]["name"] = INTERLUDE
     files[CELL_BEFORE_MOVE].with_stem(f"1-{INTERLUDE}").write_text(json.dumps(interlude))
     suite = yaml.safe_load((folder / "suite.yaml").read_text())
