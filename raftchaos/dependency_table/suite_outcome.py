@@ -33,7 +33,7 @@ def run_cells(run: SuiteRun) -> list[TableCell]:
     for entry in run.entries:
         if entry.cell is None or (position := position_of(entry.cell)) is None:
             continue
-        if entry.result is None:
+        if entry.result is None or is_result_outdated(run, entry):
             cell = TableCell(
                 position=position,
                 experiment=entry.experiment,
@@ -48,6 +48,16 @@ def run_cells(run: SuiteRun) -> list[TableCell]:
         earlier = past_result(entry.history.earlier)
         cells.append(replace(cell, acceptance=entry.cell.acceptance, earlier=earlier, attempts=entry.attempts))
     return cells
+
+
+def is_result_outdated(run: SuiteRun, entry: SuiteEntry) -> bool:
+    """Return whether a kept result says nothing now, because its service or its dependency is gone.
+
+    A failure or a broken service may be the very reason for that, so those stay. Any other result counts again in a
+    later resumed run, once all is back.
+    """
+    result = entry.result
+    return result is not None and is_gone(run, entry) and result.exit_code != _FAILED and not result.broken_service
 
 
 def _cell_without_report(entry: SuiteEntry, position: CellPosition) -> TableCell:
@@ -102,7 +112,7 @@ def _exit_code(state: ClusterState, run: SuiteRun) -> int:
         return Refused.spec.exit_code
     cells_by_name = {cell.experiment: cell for cell in run_cells(run)}
     codes = [_entry_exit_code(entry, cells_by_name.get(entry.experiment)) for entry in run.entries]
-    if _may_have_gaps(run) or any(is_gone(run, entry) for entry in run.entries):  # A kept result may be a pass.
+    if _may_have_gaps(run) or any(is_gone(run, entry) for entry in run.entries):  # A kept failure may be accepted.
         codes.append(_INCOMPLETE)
     return max(codes, key=_EXIT_CODES_BY_SEVERITY.index)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteProgress, SuiteRunRow, SuiteRunView
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun
-from raftchaos.dependency_table.suite_outcome import run_cells, run_counts
+from raftchaos.dependency_table.suite_outcome import is_result_outdated, run_cells, run_counts
 from raftchaos.dependency_table.suite_rules import next_attempt, overlapping_task, pending_entries
 from raftchaos.dependency_table.summary import summarize
 from raftchaos.experiments.suites import SuiteRunStatus
@@ -17,6 +17,7 @@ def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
     names_with_cells = {cell.experiment for cell in cells}
     comparison = run.comparison or Comparison()
     earlier_runs = _earlier_rows(state, run)
+    kept_entries = [entry for entry in run.entries if entry.result is not None and entry.attempts == 0]
     return SuiteRunView(
         id=run.id,
         suite=run.name,
@@ -41,7 +42,7 @@ def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
         untested=comparison.untested,
         gone=comparison.gone,
         resumed_run=run.resumed_run,
-        kept_count=sum(entry.result is not None and entry.attempts == 0 for entry in run.entries),
+        kept_count=sum(not is_result_outdated(run, entry) for entry in kept_entries),
         earlier_runs=earlier_runs,
     )
 

@@ -223,7 +223,18 @@ def test_a_resumed_run_keeps_the_unchanged_results_whatever_its_name(cluster: Su
 def test_a_kept_pass_does_not_hide_that_its_service_is_gone(cluster: SuiteCluster) -> None:
     cluster.complete(suite_of(SLOW, OTHER), "first")
     cluster.comparison = Comparison(gone=(SystemPart("mail"),))
-    assert cluster.complete(suite_of(SLOW, OTHER), resume=True).exit_code == 4
+    view = cluster.complete(suite_of(SLOW, OTHER), "second", resume=True)
+    assert (view.exit_code, view.counts, view.kept_count) == (4, SuiteCounts(passed=1, gone=1), 1)
+    cluster.comparison = Comparison()
+    assert (cluster.complete(suite_of(SLOW, OTHER), resume=True).exit_code, cluster.started) == (0, [])
+
+
+def test_a_kept_failure_still_counts_if_its_service_is_gone(cluster: SuiteCluster) -> None:
+    cluster.script[OTHER] = [results.FAILS]
+    cluster.complete(suite_of(OTHER), "first")
+    cluster.comparison = Comparison(gone=(SystemPart("mail"),))
+    view = cluster.complete(suite_of(OTHER), resume=True)
+    assert (view.exit_code, view.counts) == (1, SuiteCounts(failed=1))
 
 
 def test_without_an_earlier_run_all_experiments_run(cluster: SuiteCluster) -> None:
