@@ -1,7 +1,7 @@
 """Prefers the nodes on which a link is in use, if an experiment may choose among those that run a service.
 
 A fault on a standby, or a restart of a server that the service does not call, would show nothing. The link is the one
-that the experiment's `service` probe watches. If it is not seen anywhere, the choice stays as it was.
+that the experiment's `service` probe watches. If it is not seen anywhere, no node is preferred.
 """
 
 from __future__ import annotations
@@ -35,7 +35,12 @@ def with_link_nodes(experiment: ResolvedOrchestration, service_map: ServiceMap) 
     if (count := _target_count(experiment)) is not None and experiment.service_nodes is not None:
         targets_server = experiment.services == [watcher.watched_dependency]
         ends = {node for link in links for node in link.dependency_nodes} if targets_server else client_nodes
-        experiment = replace(experiment, service_nodes=_prefer(experiment.service_nodes, ends, count))
+        targets = _prefer(experiment.service_nodes, ends, count)
+        if targets_server and count == 1 and set(targets) <= set(_prefer(watcher.preferred_nodes, client_nodes, 1)):
+            # Each instance may call only the server beside it, and a probe would otherwise avoid the target.
+            targets = targets[:1]
+            client_nodes = set(targets)
+        experiment = replace(experiment, service_nodes=targets)
     probes = [
         replace(probe, preferred_nodes=_prefer(probe.preferred_nodes, client_nodes, 1))
         if probe is watcher or probe.calls_loopback

@@ -48,6 +48,15 @@ def test_a_restart_goes_to_the_server_that_is_called_and_is_observed_at_its_call
     assert experiment.digest == written.digest
 
 
+def test_the_restart_of_a_server_on_each_host_is_observed_on_its_own_host() -> None:
+    experiment = replace(with_shop_on("ab", "shop-db-restart"), service_nodes=("a", "b"))
+    local_links = map_of_links(service_link("shop", "db", nodes=("a", "b"), dependency_nodes=("a", "b")))
+    for service_map in (local_links, map_of_links()):
+        chosen = with_link_nodes(experiment, service_map)
+        nodes = {probe.name: probe.preferred_nodes for probe in chosen.steady_state}
+        assert (chosen.service_nodes, nodes["service shop"], nodes["instance: cart"]) == (("a",), ("a",), ("a",))
+
+
 def test_the_command_for_a_server_without_a_peer_runs_beside_the_service() -> None:
     assert with_shop_on("c", "shop-10-0-0-9-1-restart").service_nodes == ("c",)
 
