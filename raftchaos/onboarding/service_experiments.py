@@ -154,7 +154,7 @@ def _dependency_experiment(
 def _with_other_targets(spec: Json, targets: Json) -> Json:
     """Return a spec with other targets, whose probes still observe an instance of the service.
 
-    Without `from`, a probe of a loopback address runs beside the `service` probe.
+    Without `from`, a probe or a load of a loopback address runs beside the `service` probe.
     """
     probes = [
         {**probe, "from": "one"} if probe.get("type") == service.PROBE.type else _without(probe, "from")

@@ -6,7 +6,7 @@ The set is a function of the replicated state, so the leader and the nodes agree
 from __future__ import annotations
 
 from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.cluster.state.probe_assignment import assigned_nodes
+from raftchaos.cluster.state.probe_assignment import assigned_nodes, load_senders
 from raftchaos.experiments.statuses import TaskStatus
 
 
@@ -21,7 +21,7 @@ def participants(state: ClusterState) -> frozenset[str]:
         for probe in task.orchestration.steady_state:
             names.update(assigned_nodes(probe.source_nodes, task, state.nodes, probe.preferred_nodes))
         for load in task.orchestration.load:
-            names.update(assigned_nodes(load.source_nodes, task, state.nodes))
+            names.update(load_senders(load, task, state.nodes))
     if tasks:
         # The loss of a node whose proxies have clients can explain a breach in any task.
         names.update(name for name, node in state.nodes.items() if node.recently_used_proxies)

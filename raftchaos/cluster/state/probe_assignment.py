@@ -6,6 +6,7 @@ The assignment is a function of the replicated state, so all nodes agree on it w
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
@@ -16,7 +17,7 @@ from raftchaos.common import limits
 from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.experiments.resolved import ResolvedOrchestration
-from raftchaos.probes.spec.resolved import SourcePolicy
+from raftchaos.probes.spec.resolved import ResolvedLoad, SourcePolicy
 
 
 class ProbeAssignmentCache:
@@ -58,6 +59,14 @@ def place_loopback_probes(experiment: ResolvedOrchestration, nodes: Mapping[str,
         replace(probe, source_nodes=placement) if probe.calls_loopback else probe for probe in experiment.steady_state
     )
     return replace(experiment, steady_state=probes)
+
+
+def load_senders(load: ResolvedLoad, task: Task, nodes: Mapping[str, Node]) -> list[str]:
+    """Return the nodes that send a load. One to a loopback address follows a `service` probe with `from: one`."""
+    url = load.parameters.url or f"//{load.parameters.address}"
+    watchers = [probe for probe in task.orchestration.steady_state if probe.watches_service]
+    follows_service = bool(watchers) and is_loopback(urlsplit(url).hostname or "")
+    return assigned_nodes(load.source_nodes, task, nodes, watchers[0].preferred_nodes if follows_service else ())
 
 
 def assigned_nodes(

@@ -14,7 +14,7 @@ from raftchaos.cluster.state import run_reasons, targeting
 from raftchaos.cluster.state.access import Access
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.dedup import ResultCache
-from raftchaos.cluster.state.probe_assignment import assigned_nodes
+from raftchaos.cluster.state.probe_assignment import load_senders
 from raftchaos.cluster.state.progress import Progress, max_concurrent_nodes, slots
 from raftchaos.cluster.state.runs import Run, Survival
 from raftchaos.cluster.state.tasks import Task
@@ -106,7 +106,7 @@ def _describe_loads(
     state: ClusterState, orchestration: ResolvedOrchestration, task: Task | None
 ) -> Iterator[PlannedLoad]:
     for load in without_secrets(orchestration).load:
-        nodes = () if task is None else tuple(assigned_nodes(load.source_nodes, task, state.nodes))
+        nodes = () if task is None else tuple(load_senders(load, task, state.nodes))
         request = redact_load(load.parameters)
         target = request.address or f"{request.method} {request.url}"
         yield PlannedLoad(load.name, target, request.requests_per_second, nodes)

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
-from raftchaos.cluster.state.probe_assignment import ProbeAssignmentCache, assigned_nodes
+from raftchaos.cluster.state.probe_assignment import ProbeAssignmentCache, load_senders
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.common.records.record import from_plain, pack
 from raftchaos.experiments.resolved import AssertionKind
@@ -427,7 +427,7 @@ class SampleReporter:
                     probes[f"{task_id}/{index}"] = probe
                     self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
             for index, load in enumerate(task.orchestration.load):
-                senders = assigned_nodes(load.source_nodes, task, state.nodes)
+                senders = load_senders(load, task, state.nodes)
                 if self._peer.name in senders and load.parameters.audit is not None:
                     read_back_due = task.status is TaskStatus.RECOVERING
                     write_audits[f"{task_id}/{index}"] = WriteAuditRequest(

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from raftchaos.cluster.state.probe_assignment import assigned_nodes, place_loopback_probes
+from raftchaos.cluster.state.probe_assignment import assigned_nodes, load_senders, place_loopback_probes
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import parse_submission
 from tests.support.core.state_machine_driver import StateMachineDriver
@@ -14,11 +15,12 @@ from tests.support.core.state_machine_driver import StateMachineDriver
 LOCAL_PAGE = {"type": "http", "parameters": {"url": "http://127.0.0.1:8080/"}}
 
 
-def experiment(*probes: dict[str, Any]) -> ResolvedOrchestration:
+def experiment(*probes: dict[str, Any], **fields: Any) -> ResolvedOrchestration:
     spec = {
         "targetNodes": {"names": ["n1"]},
         "steadyState": [{"name": f"probe {number}", **probe} for number, probe in enumerate(probes)],
         "steps": [{"name": "slow", "scenario": "latency", "durationSeconds": 20}],
+        **fields,
     }
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "t"}, "spec": spec}
     return parse_submission(document, "test")
@@ -56,3 +58,13 @@ def test_a_loopback_address_follows_a_service_that_is_no_target() -> None:
     service = {"type": "service", "parameters": {"service": "shop"}, "from": {"names": ["n3"]}}
     driver.accept("t", place_loopback_probes(experiment(LOCAL_PAGE, service), driver.state.nodes))
     assert nodes_of_first_probe(driver) == ["n3"]
+
+
+@pytest.mark.parametrize(("host", "node"), [("127.0.0.1", "n1"), ("shop.example", "n2")])
+def test_a_load_on_a_loopback_address_follows_the_watched_instance(host: str, node: str) -> None:
+    driver = StateMachineDriver(2)
+    service = {"type": "service", "parameters": {"service": "shop"}, "from": "one"}
+    written = experiment(service, load=[{"name": "orders", "url": f"http://{host}/", "requestsPerSecond": 1}])
+    watcher, *others = written.steady_state
+    driver.accept("t", replace(written, steady_state=(replace(watcher, preferred_nodes=("n1",)), *others)))
+    assert load_senders(written.load[0], driver.state.tasks["t"], driver.state.nodes) == [node]
