@@ -147,8 +147,14 @@ def _dns_failure(plan: ServicePlan, dependency: Dependency) -> Event | None:
 
     A name may lead to others that discovery cannot see, as SRV records do. The lookups are refused, since a silent
     server would only test the timeouts of the system's resolver.
+
+    The fault reaches every dependency, so a plan that covers only some gets none: the user has excluded the others, or
+    has had this event with them.
     """
-    if dependency != next((other for other in plan.dependencies if other.is_looked_up), None):
+    if plan.is_addition or plan.other_dependencies:
+        return None
+    candidates = (other for other in plan.dependencies if other.is_looked_up and not plan.lacks_traffic(other))
+    if dependency != next(candidates, None):
         return None
     parameters = {"service": plan.service.name, "mode": "refused"}
     step = fault_step("DNS fails", "dns_failure", _outage_seconds(plan), parameters)

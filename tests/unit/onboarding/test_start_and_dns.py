@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -66,3 +67,15 @@ def test_dns_fails_once_for_a_service_and_only_if_a_lookup_was_seen() -> None:
     assert list(experiments) == ["mail"]
     # A route that calls another dependency may fail too, and must not count as unrelated.
     assert [probe.watched_dependency for probe in experiments["mail"].steady_state] == [None]
+
+
+@pytest.mark.parametrize("change", [{"other_dependencies": frozenset({"bank"})}, {"is_addition": True}])
+def test_dns_does_not_fail_for_an_excluded_link_nor_a_second_time(change: dict[str, Any]) -> None:
+    plan = PLAN._replace(dependencies=[Dependency("mail", "http", "a", is_looked_up=True)])
+    assert not written(plan._replace(**change), FaultKind.DNS_FAILURE)
+
+
+def test_dns_fails_although_the_first_link_is_idle() -> None:
+    idle = Dependency("mail", "http", "a", is_looked_up=True, is_idle=True)
+    plan = PLAN._replace(dependencies=[idle, idle._replace(name="payments", is_idle=False)])
+    assert list(written(plan, FaultKind.DNS_FAILURE)) == ["payments"]
