@@ -27,14 +27,26 @@ from raftchaos.cli.init.service_options import GivenOptions, OptionsByService, a
 from raftchaos.cli.views.output import escape, show, table
 from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
 from raftchaos.common.system.files import read_text
+from raftchaos.experiments.suites import SystemPart
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.all_services import Omission, SystemPlan, plan_all_services
 from raftchaos.onboarding.application import ApplicationDraft, application_text
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.onboarding.instances import with_instance_parameters
-from raftchaos.onboarding.known_parts import KNOWN_SERVICES_FILE_NAME, Decision, describe_part, remember_parts
+from raftchaos.onboarding.known_parts import (
+    KNOWN_SERVICES_FILE_NAME,
+    Decision,
+    describe_part,
+    forget_parts,
+    remember_parts,
+)
 from raftchaos.onboarding.planning import ServiceOptions
-from raftchaos.onboarding.project_files import add_experiments, check_application_owner, write_experiments
+from raftchaos.onboarding.project_files import (
+    add_experiments,
+    check_application_owner,
+    tested_dependencies,
+    write_experiments,
+)
 from raftchaos.onboarding.saved_options import SavedOptions, save_options
 from raftchaos.onboarding.service_experiments import PlannedExperiment
 from raftchaos.onboarding.service_folders import project_folder, read_earlier_services, services_with_folders
@@ -94,6 +106,12 @@ def init_all(
         files += _write_service(
             system, plan._replace(consents=consents), draft, earlier[name].options, own_folder, peers, force=force
         )
+        # A link whose files --force has set aside would otherwise look as if the user had deleted them.
+        lost = earlier[name].tested_dependencies - tested_dependencies(own_folder, name)
+        set_aside = [SystemPart(name, dependency) for dependency in lost]
+        for link in set_aside:
+            system.decisions.pop(link, None)
+        forget_parts(folder, set_aside)
         remember_parts(folder, system.decisions)
     unused = [name for name in given if not earlier[name].has_files and name not in system.experiments]
     print_notes(f"the options for {name} have no effect, because it is left out" for name in unused)

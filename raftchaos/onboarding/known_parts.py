@@ -6,7 +6,7 @@ The list tells what is new from what the user has deleted in order to exclude it
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from enum import Enum, auto
 from pathlib import Path
 from typing import Final
@@ -75,6 +75,20 @@ def remember_parts(folder: Path, decisions: Mapping[SystemPart, Decision]) -> No
     if lines != old_text.splitlines():
         folder.mkdir(parents=True, exist_ok=True)
         file.write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
+
+
+def forget_parts(folder: Path, parts: Collection[SystemPart]) -> None:
+    """Remove some parts from a folder's list, so that they count as new."""
+    file = folder / KNOWN_SERVICES_FILE_NAME
+    if not parts or not file.exists():
+        return
+    forgotten = set(map(canonical, parts))
+    lines = []
+    for line in read_text(file).splitlines():
+        entry = _parse_line(line)
+        if entry is None or canonical(entry[0]) not in forgotten:
+            lines.append(line)
+    file.write_text("".join(f"{line}\n" for line in lines), encoding="utf-8")
 
 
 def describe_part(part: SystemPart) -> str:

@@ -19,6 +19,7 @@ from raftchaos.common.schema.yaml_writer import as_yaml
 from raftchaos.common.system.generated_files import GeneratedFiles, KeptFile, backup_path
 from raftchaos.experiments.table_cells import DEPENDENCY_ANNOTATION, SERVICE_ANNOTATION
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
+from raftchaos.onboarding.dependency_events import IDLE_LINK_EVENTS
 from raftchaos.onboarding.service_experiments import PlannedExperiment
 
 _SIGNATURE_PREFIX: Final = "# Written by `raftchaos init --service "
@@ -60,12 +61,14 @@ def write_experiments(
         Conflict: Files would be replaced without `force`.
     """
     earlier_files = signed_files(folder, service)
+    if earlier_files:
+        experiments = _without_new_events_of_deleted_links(folder, service, experiments)
     texts = dict(other_texts)
     for experiment in experiments:
         file = folder / "experiments" / experiment.file_name
         texts[file] = _experiment_text(service, experiment, read_acceptance(file) if file in earlier_files else None)
     check_overwrite(texts, force)
-    files = write_files(folder, texts)
+    files = write_files(folder, texts, has_other_experiments=bool(earlier_files))
     backups = {}
     for file in sorted(set(earlier_files) - set(texts)):
         # It may hold a consent that the user has withdrawn, or edits for a dependency that was idle this time.
@@ -78,11 +81,25 @@ def add_experiments(folder: Path, service: str, experiments: Sequence[PlannedExp
     """Write further experiments of a service. No file that exists is changed, and none that was deleted comes back."""
     generated = project_files(folder)
     written = []
-    for experiment in experiments:
+    for experiment in _without_new_events_of_deleted_links(folder, service, experiments):
         file = folder / "experiments" / experiment.file_name
         if not file.exists() and generated.write(file, _experiment_text(service, experiment, None), may_restore=False):
             written.append(file)
     return WrittenFiles(written, generated.kept)
+
+
+def _without_new_events_of_deleted_links(
+    folder: Path, service: str, experiments: Sequence[PlannedExperiment]
+) -> list[PlannedExperiment]:
+    """Return the experiments without those that a link never had, if the user has deleted all that it did have.
+
+    Every link gets the `IDLE_LINK_EVENTS`, so their files tell such a link from one that `init` has set aside.
+    """
+    generated = project_files(folder)
+    deleted = [each for each in experiments if generated.is_deleted(folder / "experiments" / each.file_name)]
+    dependencies = {each.position.dependency for each in deleted if each.position.fault in IDLE_LINK_EVENTS}
+    excluded = dependencies - tested_dependencies(folder, service)
+    return [each for each in experiments if each in deleted or each.position.dependency not in excluded]
 
 
 def _experiment_text(service: str, experiment: PlannedExperiment, acceptance: str | None) -> str:
@@ -93,14 +110,15 @@ def _experiment_text(service: str, experiment: PlannedExperiment, acceptance: st
     return signature(service, Path(experiment.file_name)) + _EXPERIMENT_COMMENT + as_yaml([document])
 
 
-def write_files(folder: Path, texts: Mapping[Path, str]) -> WrittenFiles:
+def write_files(folder: Path, texts: Mapping[Path, str], *, has_other_experiments: bool = False) -> WrittenFiles:
     """Write the files of a project that the user has not changed.
 
     An experiment that the user has deleted stays deleted, unless all of these are gone and the user is starting over.
+    That is not so if `has_other_experiments`, which need not be among the texts.
     """
     generated = project_files(folder)
     experiments = [file for file in texts if file.parent != folder]
-    is_starting_over = not any(file.exists() for file in experiments)
+    is_starting_over = not has_other_experiments and not any(file.exists() for file in experiments)
     written = []
     for file, text in texts.items():
         if generated.write(file, text, may_restore=is_starting_over or file not in experiments):

@@ -97,6 +97,10 @@ class GeneratedFiles:
         self._write_manifest()
         return change is None
 
+    def is_deleted(self, file: Path) -> bool:
+        """Return whether the user has deleted a file that was generated."""
+        return self._user_change(file, ()) is UserChange.DELETED
+
     def forget(self, file: Path) -> None:
         """Record that raftchaos, and not the user, has removed a file."""
         file.with_name(file.name + _NEW_VERSION_SUFFIX).unlink(missing_ok=True)

@@ -119,6 +119,37 @@ def test_a_link_that_may_have_been_deleted_under_0_4_0_gets_no_fault(project: Pr
     assert (bool(project.files("*-bank-*")), bool(project.files("*-payments-*"))) == (False, True)
 
 
+@pytest.mark.parametrize("options", ["", "--force"])
+def test_a_deleted_link_that_is_not_listed_gets_no_further_event(project: Project, options: str) -> None:
+    project.links += ["shop bank"]
+    project.init()
+    project.delete("*-bank-*")
+    (project.folder / "known-services.txt").unlink()  # `init --service` writes none.
+    project.init(f"--allow restartDependency {options}")
+    assert not project.files("*-bank-*.yaml")
+
+
+def test_a_deleted_file_stays_deleted_while_its_service_has_other_files(project: Project) -> None:
+    project.init("--allow restartDependency")
+    for file in project.files().keys() - project.files("*-restart.yaml").keys():
+        file.unlink()
+    project.init("--force")
+    assert not project.files("*.yaml")
+
+
+def test_a_link_that_was_silent_during_force_is_not_excluded(project: Project) -> None:
+    project.links += ["shop bank"]
+    project.init()
+    project.delete("*-bank-down.yaml")
+    before = project.files("*.yaml")
+    project.links.remove("shop bank")
+    project.init("--force")
+    project.links += ["shop bank"]
+    assert project.untested() == (SystemPart("shop", "bank"),)
+    project.init()
+    assert project.files("*.yaml") == before
+
+
 def test_a_refused_service_is_not_untested_and_is_tried_again(project: Project) -> None:
     project.links += ["mail db"]
     project.refused = {"mail"}
