@@ -8,7 +8,7 @@ Modules defer slow imports to the functions that need them, because imports take
 - `commands` has one module for each top-level command, and `views` formats their output.
 - `options`, `timeparse` and `completion` parse and complete arguments, and `passwords` reads a password.
 - `init`, `scan`, `series` and `tasks` have the options and the output that several commands share.
-- `peers` calls the peer that `--peer` selects, and `files` reads the files that are named and writes reports.
+- `peers` calls the peer that `--peer` selects. `files` reads the named files, and `report_files` writes reports.
 - `captured_command` runs the program of `raftchaos exec` in the foreground.
 - `error_text` formats errors, and `signals` lets a command clean up after Ctrl-C.
 - `demo` has the programs behind `raftchaos demo`, and `mcp` the server for AI assistants.

@@ -1,4 +1,4 @@
-"""Reading the files that a command names, with hints about wrong paths, and writing report files."""
+"""Reading the files that a command names, with hints about wrong paths."""
 
 from __future__ import annotations
 
@@ -7,26 +7,22 @@ import itertools
 import os
 import shlex
 import stat
-import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftchaos.cli.views.output import add_peer_option, print_note, sanitize, typed_arguments, typed_command
+from raftchaos.cli.options import open_input
+from raftchaos.cli.views.output import print_note, sanitize, typed_arguments, typed_command
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument, RaftchaosError, UsageError
 from raftchaos.common.hints import DidYouMean, Hint, RunCommand
 from raftchaos.common.system.files import read_bytes
 from raftchaos.experiments.files.folder import API_GROUP_MARKER, DOCUMENT_SUFFIXES, SkipReason, read_folder
-from raftchaos.reports.formats import format_for_path
 
 if TYPE_CHECKING:
-    from raftchaos.client.messages.suites import SuiteRunView
     from raftchaos.experiments.validation.loader import Document
-    from raftchaos.verdicts.report.junit import MissingReport
-    from raftchaos.verdicts.results.report import TaskReport
 
 _SKIP_REASONS = {
     SkipReason.OTHER_DOCUMENT: "which has neither the apiVersion nor the kind of a raftchaos document",
@@ -51,8 +47,6 @@ APPLICATION_OPTION = click.option(
     metavar="FILE",
     help="Probe the requests of this Application, instead of the experiments' own application or a scenario's url.",
 )
-
-REPORTS_HELP = "its format follows from the name: .html, .md, .xml (JUnit), .json. May be given several times."
 
 
 def read_documents(
@@ -209,64 +203,3 @@ def _missing_file_hint(missing: Path) -> Hint:
     if not matches:
         return f"correct the path, or {_INIT_HINT}"
     return DidYouMean(str(missing), (str(files_by_stem[matches[0]]),))
-
-
-@contextlib.contextmanager
-def open_input(file: Path) -> Iterator[BinaryIO]:
-    """Open a file for binary reading; `-` is standard input. Raises `UsageError` if it cannot be opened."""
-    if str(file) == "-":
-        if sys.stdin is None:
-            raise UsageError("standard input is closed", hint="name a file, or pipe data in")
-        yield sys.stdin.buffer
-        return
-    try:
-        # The file is opened outside the `with` statement, so that errors from the caller's block are not caught here.
-        stream = open(file, "rb")  # noqa: SIM115
-    except OSError as error:
-        raise UsageError(f"cannot read {file}: {error.strerror}", hint="correct the name of the file") from error
-    with stream:
-        yield stream
-
-
-def check_report(file: Path, report_format: str | None = None) -> None:
-    """Raise `UsageError` if a report cannot be written to `file`. Call this before the experiment starts."""
-    if report_format is None:
-        format_for_path(file)
-    if os.path.isdir(file) or not os.path.isdir(file.parent):
-        raise UsageError(f"{file} cannot be written: it is a folder, or the folder {file.parent} does not exist")
-    if not os.access(file if os.path.exists(file) else file.parent, os.W_OK):
-        raise UsageError(f"{file} cannot be written: it is read-only for this user", hint="name another file")
-
-
-def report_text(reports: Sequence[TaskReport | MissingReport], report_format: str) -> str:
-    """Render reports in the given format. In Markdown, suggested commands get the current `--peer` option."""
-    from raftchaos.verdicts.report import render_reports
-
-    text = render_reports(*reports, form=report_format)
-    return add_peer_option(text) if report_format == "markdown" else text
-
-
-def write_reports(reports: Sequence[TaskReport | MissingReport], file: Path, report_format: str | None = None) -> None:
-    """Write reports to a file. The format defaults to the one that the file's suffix implies.
-
-    Only the JUnit format can hold more than one report, or a `MissingReport`.
-    """
-    write_report_file(report_text(reports, report_format or format_for_path(file)), file)
-
-
-def write_suite_report(view: SuiteRunView, reports: Sequence[TaskReport], file: Path) -> None:
-    """Write the table of a suite run, followed by these reports of its tasks."""
-    from raftchaos.dependency_table.formats import render_suite_run
-
-    report_format = format_for_path(file)
-    text = render_suite_run(view, report_format, reports)
-    write_report_file(add_peer_option(text) if report_format == "markdown" else text, file)
-
-
-def write_report_file(text: str, file: Path) -> None:
-    """Write a rendered report. Raises `UsageError` if the file cannot be written."""
-    try:
-        # Control characters are removed because the file may be shown in a terminal.
-        file.write_text(sanitize(text), encoding="utf-8")
-    except OSError as error:
-        raise UsageError(f"{file} cannot be written: {error.strerror}", hint="name another file") from None

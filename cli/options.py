@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
-from collections.abc import Callable
-from typing import Any, Final
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, BinaryIO, Final
 
 import click
 
@@ -18,6 +21,35 @@ _DURATION_PART: Final = re.compile(r"(\d{1,9}(?:\.\d{1,9})?) ?([a-z]+|$)")
 
 SUBCOMMAND_ALIASES: Final = {"ls": "list", "rm": "remove", "recover": "revert"}
 """Subcommand names that users type out of habit, with the subcommands that they stand for."""
+
+
+def parse_header(text: str) -> tuple[str, str]:
+    """Parse `NAME: VALUE`.
+
+    Raises:
+        UsageError: The text has another form. The message does not quote it, because it may be a credential.
+    """
+    name, colon, value = text.partition(":")
+    if not colon or len(name.split()) != 1:
+        raise UsageError("found a header without a name and a colon, expected one such as 'Accept: application/json'")
+    return name.strip(), value.strip()
+
+
+@contextlib.contextmanager
+def open_input(file: Path) -> Iterator[BinaryIO]:
+    """Open a file for binary reading; `-` is standard input. Raises `UsageError` if it cannot be opened."""
+    if str(file) == "-":
+        if sys.stdin is None:
+            raise UsageError("standard input is closed", hint="name a file, or pipe data in")
+        yield sys.stdin.buffer
+        return
+    try:
+        # The file is opened outside the `with` statement, so that errors from the caller's block are not caught here.
+        stream = open(file, "rb")  # noqa: SIM115
+    except OSError as error:
+        raise UsageError(f"cannot read {file}: {error.strerror}", hint="correct the name of the file") from error
+    with stream:
+        yield stream
 
 
 class CommandGroup(click.Group):

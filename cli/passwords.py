@@ -9,7 +9,7 @@ from typing import Final
 
 import click
 
-from raftchaos.cli.files import open_input
+from raftchaos.cli.options import open_input
 from raftchaos.common.errors import UsageError
 from raftchaos.scan.inputs.openapi.security import PASSWORD_VARIABLE
 

@@ -39,7 +39,7 @@ def command(files: tuple[Path, ...], reports: tuple[Path, ...], verbose: bool, o
     Examples:
       raftchaos merge shard-1.json shard-2.json --report scan.html
     """
-    from raftchaos.cli.files import check_report, write_report_file
+    from raftchaos.cli.report_files import check_report, write_report_file
     from raftchaos.cli.scan.files import keep_details
     from raftchaos.cli.views.scan import scan_parts
     from raftchaos.cli.views.scan_findings import FindingsView

@@ -7,9 +7,9 @@ from pathlib import Path
 import click
 
 from raftchaos.cli.completion import complete_task, with_task_id
-from raftchaos.cli.files import check_report, report_text, write_reports
 from raftchaos.cli.options import peer_option
 from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.report_files import check_report, report_text, write_reports
 from raftchaos.cli.views.output import emit, print_note
 from raftchaos.reports.formats import FORMATS
 

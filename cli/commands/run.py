@@ -11,18 +11,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftchaos.cli.files import (
-    APPLICATION_OPTION,
-    FILES_ARGUMENT,
-    REPORTS_HELP,
-    SET_OPTION,
-    experiments_of,
-    read_documents,
-    suite_of,
-)
+from raftchaos.cli.files import APPLICATION_OPTION, FILES_ARGUMENT, SET_OPTION, experiments_of, read_documents, suite_of
 from raftchaos.cli.options import client_options, duration_seconds
 from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
 from raftchaos.cli.peers.local_peer import ensure_peer
+from raftchaos.cli.report_files import REPORTS_HELP
 from raftchaos.cli.tasks.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
 from raftchaos.cli.views.output import escape, print_note, quoted_command, sanitize, show
 from raftchaos.common.errors import Conflict, RaftchaosError, Refused, UsageError

@@ -377,7 +377,7 @@ def command(**values: Any) -> int:
       raftchaos scan -- python import_orders.py
       raftchaos scan --enqueue ./enqueue.py --done done.log -- celery -A shop worker
     """
-    from raftchaos.cli.files import check_report
+    from raftchaos.cli.report_files import check_report
     from raftchaos.cli.scan.replay import replay_arguments
     from raftchaos.cli.views.scan_findings import FindingsView
     from raftchaos.common.verdict import EXIT_CODES
@@ -434,7 +434,7 @@ def _show_result(scan: Scan, result: ScanResult, options: ScanOptions, findings:
     """Print the result, write the files that the user asked for, and return the report."""
     from msgspec.structs import replace
 
-    from raftchaos.cli.files import write_report_file
+    from raftchaos.cli.report_files import write_report_file
     from raftchaos.cli.scan.files import find_project_file, keep_details
     from raftchaos.cli.views.scan import scan_parts
     from raftchaos.scan.wording.summary import with_result

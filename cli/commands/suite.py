@@ -10,17 +10,10 @@ from typing import TYPE_CHECKING
 import click
 
 from raftchaos.cli.completion import complete_suite, complete_suite_run
-from raftchaos.cli.files import (
-    APPLICATION_OPTION,
-    FILES_ARGUMENT,
-    REPORTS_HELP,
-    SET_OPTION,
-    check_report,
-    read_documents,
-    suite_of,
-)
+from raftchaos.cli.files import APPLICATION_OPTION, FILES_ARGUMENT, SET_OPTION, read_documents, suite_of
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
 from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
+from raftchaos.cli.report_files import REPORTS_HELP, check_report
 from raftchaos.cli.views.output import escape, print_note, show
 from raftchaos.cli.views.suite import (
     describe_progress,

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 from urllib.parse import urljoin, urlsplit
 
+from raftchaos.cli.options import parse_header
 from raftchaos.cli.passwords import read_password
 from raftchaos.cli.views.output import print_note, sanitize, typed_command
 from raftchaos.common.errors import UsageError
@@ -16,7 +17,7 @@ from raftchaos.onboarding.application import (
     RequestAttempt,
 )
 from raftchaos.onboarding.credentials import suspicious_parameters
-from raftchaos.onboarding.http_request import HttpRequest, parse_header
+from raftchaos.onboarding.http_request import HttpRequest
 from raftchaos.onboarding.login import FormCredentials
 from raftchaos.scan.inputs.declared_requests import parse_url_options
 

@@ -259,7 +259,7 @@ def _compose_options(options: ScanOptions) -> ComposeOptions | None:
 
 def check_recording_file(file: Path, options: ScanOptions) -> None:
     """Raise `UsageError` unless the recording can be written to a regular file that the scan has no other use for."""
-    from raftchaos.cli.files import check_report
+    from raftchaos.cli.report_files import check_report
 
     check_report(file, "recording")
     if file.exists() and not file.is_file():  # It is written during the trials, which a pipe could block.
@@ -278,7 +278,7 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
     Raises:
         UsageError: An option is invalid, or does not fit the others.
     """
-    from raftchaos.onboarding.http_request import parse_header
+    from raftchaos.cli.options import parse_header
     from raftchaos.probes.catalog.base import is_url
     from raftchaos.scan.checks.framework.registry import load_check_file
     from raftchaos.scan.inputs.declared_requests import parse_url_options

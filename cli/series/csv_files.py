@@ -7,7 +7,7 @@ from pathlib import Path
 
 from raftchaos.analytics.inputs.csv_files.cells import Notation
 from raftchaos.analytics.inputs.csv_files.series import FileSeries, Reading, check_single_series, read_csv
-from raftchaos.cli.files import open_input
+from raftchaos.cli.options import open_input
 from raftchaos.cli.views.output import print_note, sanitize
 
 

@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Coroutine, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from raftchaos.cli.files import check_report, write_reports
+from raftchaos.cli.report_files import check_report, write_reports
 from raftchaos.cli.signals import CLEANUP_GRACE_SECONDS
 from raftchaos.cli.views.output import colorize, escape, print_note, quoted_command, table
 from raftchaos.cli.views.suite import describe_overlap

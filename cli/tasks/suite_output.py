@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from raftchaos.cli.files import write_suite_report
+from raftchaos.cli.report_files import write_suite_report
 from raftchaos.cli.tasks.runner import verdicts_table
 from raftchaos.cli.tasks.task_reports import failure_cause_parts, fetch_moved_metrics
 from raftchaos.cli.views.output import OutputClosedError, escape, print_note, show

@@ -62,7 +62,7 @@ def add_moved_metrics(
     """
     from msgspec.structs import replace
 
-    from raftchaos.cli.files import write_reports
+    from raftchaos.cli.report_files import write_reports
     from raftchaos.verdicts.report.junit import MissingReport
 
     should_print = output == "table" and len(tasks) == 1

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, urljoin, urlsplit
 
-from raftchaos.common.errors import UsageError
 from raftchaos.probes.catalog.http_requests import PLACEHOLDER, parse_json_body
 
 Json = dict[str, Any]
@@ -103,15 +102,3 @@ def path_of(url: str) -> str:
     parts = urlsplit(url)
     path = parts.path or "/"
     return f"{path}?{parts.query}" if parts.query else path
-
-
-def parse_header(text: str) -> tuple[str, str]:
-    """Parse `NAME: VALUE`.
-
-    Raises:
-        UsageError: The text has another form. The message does not quote it, because it may be a credential.
-    """
-    name, colon, value = text.partition(":")
-    if not colon or len(name.split()) != 1:
-        raise UsageError("found a header without a name and a colon, expected one such as 'Accept: application/json'")
-    return name.strip(), value.strip()
