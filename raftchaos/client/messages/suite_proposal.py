@@ -15,11 +15,13 @@ from raftchaos.faults.spec.traffic_access import Consent
 class SuiteProposalBody(ApiRequestBody, frozen=True, kw_only=True):
     """A request for a suite that tests the running system."""
 
-    name: str | None = None
+    name: Annotated[str | None, Meta(description="the name of a suite")] = None
     """The name of the suite; default: chaos."""
-    seconds: Annotated[int, Meta(ge=1, le=MAX_WATCH_SECONDS)] = DEFAULT_WATCH_SECONDS
+    seconds: Annotated[
+        int, Meta(ge=1, le=MAX_WATCH_SECONDS, description=f"a whole number from 1 to {MAX_WATCH_SECONDS}")
+    ] = DEFAULT_WATCH_SECONDS
     """How long the nodes watch their connections."""
-    allow: tuple[Consent, ...] = ()
+    allow: Annotated[tuple[Consent, ...], Meta(description=f"a list of consents: {', '.join(Consent)}")] = ()
     """The side effects that the user accepts. The events that need another are left out."""
 
 
