@@ -120,7 +120,8 @@ async def test_a_snapshot_does_not_wait_for_the_process_of_an_earlier_job(tmp_pa
 def test_node_starts_after_a_change_of_the_user(project: Project) -> None:
     require_programs("node", "setpriv")
     job = f"require('http').get('http://127.0.0.1:{project.dependency_port}/', response => response.resume())"
-    command = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "node", "--eval", job]
+    # With `--require`, Node.js 26 looks for a package.json in its working directory, and exits if it may not.
+    command = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "env", "--chdir=/", "node", "--eval", job]
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:  # Other users cannot enter the folders of pytest.
         Path(folder).chmod(0o755)
         project.environment["TMPDIR"] = folder
