@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
@@ -51,7 +52,7 @@ BROKEN = database_report(Check(UNAVAILABLE), Check(UNAVAILABLE))
 
 
 def observation(result: ServiceResult, cause: ServiceCause, **facts: Any) -> ObservedService:
-    return _observed_service(ServiceFinding("service shop", result, cause, dependency="db", **facts), RequestCounts())
+    return _observed_service(ServiceFinding("service shop", result, cause, dependency="db", **facts), Evaluation())
 
 
 WELL = observation(ServiceResult.SURVIVED, ServiceCause.REQUESTS_WELL)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.node.log_clock import LogClock
 
 HOUR = 3600.0
@@ -13,7 +14,7 @@ class Log(SimpleNamespace):
     """A stub of the state machine, with the fields that the log clock reads."""
 
     def __init__(self, *tasks: str) -> None:
-        super().__init__(state=SimpleNamespace(tasks=set(tasks)), wall_ms=0)
+        super().__init__(state=ClusterState(tasks=dict.fromkeys(tasks)), wall_ms=0)
 
 
 class Machine:
@@ -39,7 +40,7 @@ def test_a_clock_jump_takes_effect_only_when_no_task_is_left() -> None:
     assert clock.wall() == machine.now + HOUR
     machine.offset = 0
     assert clock.wall() == machine.now
-    log.state.tasks.add("t")
+    log.state.tasks["t"] = None
     for offset in (3 * HOUR, -3 * HOUR, 40 * 24 * HOUR):
         machine.offset = offset
         machine.now += 10
@@ -84,6 +85,6 @@ def test_a_clock_that_was_ahead_while_idle_does_not_delay_later_tasks() -> None:
     machine.offset = 0
     log.wall_ms = int(clock.wall() * 1000)
     assert log.wall_ms == machine.now * 1000
-    log.state.tasks.add("t")
+    log.state.tasks["t"] = None
     machine.now += 10
     assert clock.wall() == machine.now

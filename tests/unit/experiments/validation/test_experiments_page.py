@@ -14,9 +14,9 @@ EXAMPLES = re.findall(r"```yaml\n(.*?)```", PAGE.read_text(), re.DOTALL)
 
 
 @pytest.mark.parametrize("example", EXAMPLES)
-def test_each_example_is_an_experiment_or_an_application(example: str) -> None:
+def test_each_example_is_an_experiment_an_application_or_a_suite(example: str) -> None:
     documents = load_documents(example, "example.yaml")
-    assert resolve(documents) or [document.kind for document in documents] == ["Application"]
+    assert resolve(documents) or [document.kind for document in documents] in (["Application"], ["ChaosSuite"])
 
 
 def test_the_faults_of_a_step_are_active_together() -> None:
