@@ -539,6 +539,12 @@ tests:
               summary: "The schedule nightly keeps skipping its runs."
               runbook_url: https://raftchaos.example/docs/guides/runbooks/schedule-skipped.md
       - {eval_time: 25m, alertname: RaftchaosScheduleSkipped, exp_alerts: []}
+  - name: a schedule runs whenever it is due
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_schedule_skipping{job="j", instance="a", schedule="nightly"}', values: "0x25"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: RaftchaosScheduleSkipped, exp_alerts: []}
 
   - name: a receiver of notifications does not answer
     interval: 1m
