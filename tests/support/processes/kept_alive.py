@@ -90,9 +90,12 @@ class SteadyTraffic:
 
 def relaying_process(connection: KeptAliveHttp, candidates: list[psutil.Process]) -> psutil.Process:
     """Return the process that holds the other end of a connection."""
-    (process,) = (
-        process
-        for process in candidates
-        if any(entry.raddr and entry.raddr.port == connection.local_port for entry in process.net_connections("tcp"))
-    )
+    (process,) = (process for process in candidates if _is_connected_to(process, connection.local_port))
     return process
+
+
+def _is_connected_to(process: psutil.Process, port: int) -> bool:
+    try:
+        return any(entry.raddr and entry.raddr.port == port for entry in process.net_connections("tcp"))
+    except psutil.NoSuchProcess:  # A peer has short-lived children.
+        return False
