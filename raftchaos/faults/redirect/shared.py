@@ -173,22 +173,26 @@ class SharedRedirect:
         plan = replace(self.plan, traffic=traffic)
         check_addresses(plan.access, allows_link_local=self._allows_link_local)
         await self._set_rules(plan)
-        # A restarted service may have filled its pool before the new rules were in place.
-        self._start_inspection(may_close=True)
+        # A restarted service or a new process may have filled its pool before the new rules were in place.
+        self._start_inspection(may_close=True, has_changed=True)
 
-    def _start_inspection(self, *, may_close: bool) -> asyncio.Task[None]:
-        task = asyncio.create_task(self._inspect_direct_connections(may_close=may_close))
+    def _start_inspection(self, *, may_close: bool, has_changed: bool = False) -> asyncio.Task[None]:
+        task = asyncio.create_task(self._inspect_direct_connections(may_close=may_close, has_changed=has_changed))
         self._inspections.add(task)
         task.add_done_callback(self._inspections.discard)
         return task
 
-    async def _inspect_direct_connections(self, *, may_close: bool) -> None:
+    async def _inspect_direct_connections(self, *, may_close: bool, has_changed: bool) -> None:
         """Close the connections that bypass the proxy if `may_close` is set, and count the rest as missed."""
         async with self._inspection_lock:
             if await self._is_released():
                 return
-            # The follower also knows the service's current processes, which change no rule.
-            plan = replace(self.plan, traffic=self._follower.traffic) if self._follower else self.plan
+            plan = self.plan
+            if follower := self._follower:  # It also knows the service's current processes, which change no rule.
+                traffic = await follower.look_up_processes() if has_changed else follower.traffic
+                plan = replace(self.plan, traffic=traffic)
+                if has_changed and self._follower is None:  # The redirect has begun to end meanwhile.
+                    return
             direct = plan.direct_connections(self._own_pids(), set(self._ports.values()))
             try:
                 closed_count = await self._close_direct_connections(plan, direct) if may_close else 0

@@ -8,6 +8,7 @@ again on the replacement (`raftchaos.faults.runtime.monitor`).
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import time
 from collections.abc import Awaitable, Callable
@@ -57,6 +58,7 @@ class Follower:
         self._client_problem: RaftchaosError | None = None
         self._destination_problem: RaftchaosError | None = None
         self._original_client = traffic.client
+        self._find_client = find_client
         self._on_change = on_change
         self._threads = threads
         self._change_lock = asyncio.Lock()
@@ -74,6 +76,15 @@ class Follower:
         """The reason why the latest lookup did not find an end, which may only be restarting, or else None."""
         problems = (self._client_problem, self._destination_problem)
         return next((problem.message for problem in problems if isinstance(problem, NotFound)), None)
+
+    async def look_up_processes(self) -> Traffic:
+        """Return `traffic` with the client's present processes, which its periodic lookup may not have seen yet."""
+        if self._find_client is not None:
+            with contextlib.suppress(RaftchaosError):  # The periodic lookup reports the problem.
+                client = await asyncio.get_running_loop().run_in_executor(self._threads, self._find_client)
+                if client == self.traffic.client:
+                    return replace(self.traffic, client=client)
+        return self.traffic
 
     async def stop(self) -> None:
         """Stop following. No change begins after this method returns."""
