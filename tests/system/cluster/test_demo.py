@@ -55,7 +55,7 @@ def test_the_demonstration(tmp_path: Path) -> None:
     assert summary["seconds"] <= elapsed
 
     calls = {(link["service"], link["dependency"]) for link in summary["links"]}
-    assert calls >= {("customers", "front"), ("front", "raftchaos"), ("raftchaos", "payments")}
+    assert calls >= {("customers", "front"), ("front", "payments")}
     # The generated disk begins at 56%, and gains two points a day during 14 days of history and 7 of forecast.
     assert summary["generatedForecast"]["points"][-1]["value"] == pytest.approx(98, abs=2)
 
