@@ -1,7 +1,7 @@
 """A shop whose page /cart needs PostgreSQL and counts its visits in Redis: `cart_service.py SERVERS weak|repaired`.
 
 Once a second, it also fetches exchange rates over a new connection. The weak version has no timeout for Redis, and its
-pool keeps connections to PostgreSQL that are broken.
+pool keeps connections to PostgreSQL that are broken. It also keeps those to Redis that have become read-only.
 """
 
 from __future__ import annotations
@@ -59,8 +59,7 @@ class Shop(ThreadingHTTPServer):
 
     def read_cart(self) -> HTTPStatus:
         """Make the calls of one request, and return its status."""
-        with contextlib.suppress(redis.RedisError):
-            self._redis.incr("visits")
+        self._count_visit()
         try:
             connection = self._pool.get(timeout=_DATABASE_TIMEOUT_SECONDS)
         except queue.Empty:
@@ -74,6 +73,14 @@ class Shop(ThreadingHTTPServer):
         finally:
             self._pool.put(connection)
         return HTTPStatus.OK
+
+    def _count_visit(self) -> None:
+        with contextlib.suppress(redis.RedisError):
+            try:
+                self._redis.incr("visits")
+            except redis.ReadOnlyError:
+                if self._is_repaired:  # redis-py would keep its connections to the former primary.
+                    self._redis.connection_pool.disconnect(inuse_connections=False)
 
     def refresh_rates(self) -> None:
         """Fetch the rates once a second, forever."""
