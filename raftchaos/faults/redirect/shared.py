@@ -191,7 +191,7 @@ class SharedRedirect:
             if follower := self._follower:  # It also knows the service's current processes, which change no rule.
                 traffic = await follower.look_up_processes() if has_changed else follower.traffic
                 plan = replace(self.plan, traffic=traffic)
-                if has_changed and self._follower is None:  # The redirect has begun to end meanwhile.
+                if self._follower is not follower:  # The redirect has begun to end meanwhile.
                     return
             direct = plan.direct_connections(self._own_pids(), set(self._ports.values()))
             try:
