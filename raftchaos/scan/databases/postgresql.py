@@ -143,7 +143,8 @@ class PostgreSqlConnection(Connection):
             raise LoginFailed(UnreadReason.UNREACHABLE if is_network_error else refusal, str(error)) from None
 
     def _log_out(self) -> None:
-        with contextlib.suppress(InterfaceError, OSError):
+        # The driver only drops its buffer. If an error's traceback still holds that, the socket stays open.
+        with contextlib.suppress(InterfaceError, OSError), self._driver._sock:
             self._driver.close()
 
     def _begin(self) -> None:

@@ -9,11 +9,14 @@ import signal
 import time
 from pathlib import Path
 
+import psutil
 import psycopg
 import pymysql
 import pytest
 
 from raftchaos.proxy.results.calls import DatabaseLogin
+from raftchaos.scan.databases.connection import ConnectionLost
+from raftchaos.scan.databases.postgresql import PostgreSqlConnection
 from raftchaos.scan.inputs.plan import RowsNotice
 from raftchaos.scan.model.rows import UnreadReason
 from tests.support.processes.cluster_driver import wait_until
@@ -107,6 +110,19 @@ async def test_after_a_lost_connection_the_service_logs_in_first(service: ReadSe
     service.connect()("SELECT 1")
     assert set(await service.tables()) == {"t"}
     assert unread_reason(service) is None
+
+
+@pytest.mark.parametrize("any_server", ["postgresql"], indirect=True)
+def test_a_lost_connection_releases_its_socket_although_its_error_is_kept(any_server: SqlServer) -> None:
+    account = any_server.create_account()
+    open_files = psutil.Process().num_fds()
+    connection = PostgreSqlConnection()
+    connection.open(f"127.0.0.1:{any_server.port}", DatabaseLogin(user=account, database=account), PASSWORD)
+    connection.abort()
+    with pytest.raises(ConnectionLost) as kept_error:
+        connection.execute("SELECT 1")
+    connection.close()
+    assert psutil.Process().num_fds() <= open_files, kept_error
 
 
 async def test_the_reader_does_not_stay_on_a_server_with_few_connections(service: ReadService) -> None:
