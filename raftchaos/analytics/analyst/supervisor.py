@@ -401,7 +401,8 @@ class AnalystProcess(ChildProcess):
             self._report = message
             self._reported_at = self._clock.boot()
             self._progress = None
-            self._is_restoring = message.is_restoring
+            # An analyst that starts without a recording has no models either, but no warning can be missing.
+            self._is_restoring = self._is_restoring and message.is_restoring
             self._backlog.discard_saved(message.saved_observations)
             if self._is_assessment_pending and self._is_connected:
                 self._is_assessment_pending = False

@@ -285,6 +285,16 @@ async def test_the_warnings_of_a_restarted_peer_are_unknown_until_its_models_are
             await running
 
 
+async def test_the_first_analyst_of_a_new_peer_is_not_down_while_it_fits_its_first_models(tmp_path: Path) -> None:
+    analyst = AnalystProcess(tmp_path, "node-1", FakeClock(START))
+    analyst.start()
+    analyst._on_message(AnalystReport(is_restoring=True))
+    assert not analyst.is_down
+    analyst._on_process_lost("it was replaced")
+    analyst._on_message(AnalystReport(is_restoring=True))
+    assert analyst.is_down
+
+
 def test_an_analyst_without_a_recording_has_nothing_to_restore(tmp_path: Path) -> None:
     assert not AnalystService(tmp_path, "node-1", FakeClock(START)).tick().is_restoring
 
