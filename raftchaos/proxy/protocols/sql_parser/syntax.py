@@ -51,7 +51,7 @@ _UNSUPPORTED_MODIFIERS: Final = re.compile(
 )
 """Words that sqlglot does not accept, and that change no fact. It also lacks REPLACE, whose syntax is INSERT's.
 
-sqlglot 30.30 takes the modifiers of MySQL's UPDATE and DELETE for tables, without an error or a warning: it reports
+sqlglot 30.44 takes the modifiers of MySQL's UPDATE and DELETE for tables, without an error or a warning: it reports
 that `UPDATE LOW_PRIORITY orders` changes the table LOW_PRIORITY.
 """
 
