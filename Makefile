@@ -33,7 +33,7 @@ help:
 	@echo "make coverage  report which lines the tests of 'make test' reach, in build/coverage"
 	@echo "make docs      build the documentation site in build/docs; a broken link is an error"
 	@echo "make pages     update the generated pages, schemas and dashboards"
-	@echo "make pictures  take the pictures in docs/img anew, from real runs (needs chromium)"
+	@echo "make pictures  renew the pictures of the console and a report in docs/img, but not those of the dashboards (needs chromium)"
 	@echo "make console   build the web console from its source (needs npm)"
 	@echo "make deb       build only the .deb, in dist (needs micromamba and binutils)"
 	@echo "make rpm       build only the .rpm, in dist (also needs rpmbuild)"
