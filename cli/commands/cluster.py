@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Iterator
 from typing import IO, TYPE_CHECKING, Any
 
@@ -75,7 +76,7 @@ def create(output: str, **options: Any) -> None:
     "--token-file",
     metavar="FILE",
     type=click.File(errors="replace"),
-    help="File with the join token, or - for standard input; default: RAFTCHAOS_JOIN_TOKEN.",
+    help="File with the join token, or - for standard input; default: RAFTCHAOS_JOIN_TOKEN, or a prompt.",
 )
 @click.option("--observer", is_flag=True, help="Never make this peer a voter automatically.")
 @_peer_options
@@ -91,20 +92,31 @@ def join(addresses: tuple[str, ...], token_file: IO[str] | None, output: str, **
     """
     from raftchaos.common.identity.tokens import parse_join_token
     from raftchaos.node.config import split_addresses
-    from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
     from raftchaos.peer.system_service.enrolling import enroll
 
-    variable_text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")  # No child process inherits it.
-    token_text = variable_text if token_file is None else token_file.read()
-    if not token_text.strip():
-        raise UsageError(
-            f"found no join token in {JOIN_TOKEN_VARIABLE if token_file is None else token_file.name}",
-            hint="run `raftchaos token create --join` on a host of the cluster; it prints the command to run here",
-        )
+    token = parse_join_token(_read_join_token(token_file))
     with exit_on_signal():
-        status = enroll(_given({"join": split_addresses(addresses), **options}), parse_join_token(token_text))
+        status = enroll(_given({"join": split_addresses(addresses), **options}), token)
     summary = f"{status.name} is a member of the cluster {status.cluster}, and is reached at {status.api_address}"
     show(output, status, escape(summary))
+
+
+def _read_join_token(file: IO[str] | None) -> str:
+    """Return the text of the file or else of the variable, or ask at a terminal. Raises `UsageError`."""
+    from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
+
+    text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")  # No child process inherits it.
+    if file is not None:
+        text = "" if file.isatty() else file.read()
+    stream = file or sys.stdin
+    if not text and stream is not None and stream.isatty():
+        text = click.prompt("Join token (rcj1.…)", hide_input=True, err=True)
+    if not text.strip():
+        raise UsageError(
+            f"found no join token in {JOIN_TOKEN_VARIABLE if file is None else file.name}",
+            hint="run `raftchaos token create --join` on a host of the cluster; it prints the command to run here",
+        )
+    return text
 
 
 @command.command("leave")

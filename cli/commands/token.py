@@ -118,7 +118,10 @@ def _create_join_token(lifetime: float | None, single_use: bool, peers: str, out
         return
     show(output, issued, escape(f"RAFTCHAOS_JOIN_TOKEN={issued.token} raftchaos cluster join {' '.join(addresses)}"))
     if output == "table":
-        print_note("Run this as root on a host with the .deb or the .rpm. Elsewhere, use `raftchaos peer --join`.")
+        print_note(
+            "Run this as root on a host with the .deb or the .rpm. With sudo, leave out the variable, and paste the "
+            "token when asked. Without the package, use `raftchaos peer --join`."
+        )
 
 
 def _create_certificate(name: str, role: Role, lifetime: float | None, file: Path, peers: str, output: str) -> None:
