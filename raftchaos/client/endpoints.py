@@ -132,10 +132,12 @@ class EndpointResolver:
             details = {"meant": nearest_peer} if nearest_peer else {}  # The address that the user probably meant.
             if is_local and not await is_listening(address):
                 raise NotSentError(f"{address}: no peer is running there", hint=suggestion, details=details)
+            hint = f"use `raftchaos login {address}`, or write http://{address} if that peer runs with --insecure"
+            if is_local:
+                hint = f"if it is this host's service, repeat the command with sudo. Otherwise {hint}"
             raise NotSentError(
                 f"you do not run a peer at {address}, and you have not logged in to that address",
-                hint=suggestion
-                or f"write http://{address} if that peer runs with --insecure, or use `raftchaos login {address}`",
+                hint=suggestion or hint,
                 details=details,
             )
         if socket is not None:

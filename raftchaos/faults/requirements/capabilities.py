@@ -42,7 +42,7 @@ class Requirement:
     """The action by which an administrator meets the requirement."""
     check: Callable[[], str | None]
     """Returns a description of what is missing, or None. It may raise `InconclusiveTrialError`."""
-    also_needed_for: str | None = None
+    also_needed_for: tuple[str, ...] = ()
     """Optional features that also need this requirement, beyond the faults that always need it. Shown to users."""
 
 
@@ -222,21 +222,21 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
             "the permission to enter namespaces (CAP_SYS_ADMIN)",
             _CAPABILITY_REMEDY,
             _capability_check("CAP_SYS_ADMIN"),
-            "faults in the network of a container",
+            ("faults in the network of a container",),
         ),
         Requirement(
             "kill",
             "the permission to signal processes of other users (CAP_KILL)",
             _CAPABILITY_REMEDY,
             _capability_check("CAP_KILL"),
-            "faults on other users' processes",
+            ("faults on other users' processes",),
         ),
         Requirement(
             "switchUser",
             "the permission to act as other users (CAP_SETUID and CAP_SETGID)",
             _CAPABILITY_REMEDY,
             _capability_check("CAP_SETUID", "CAP_SETGID"),
-            _REDIRECTS,
+            (_REDIRECTS,),
         ),
         Requirement(
             "nftables", "nftables in the kernel, and nft", _NFT_REMEDY, _rules_check(sample_rules.packet_faults)
@@ -246,56 +246,56 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
             "rules that select the sockets of a user",
             f"{_NFT_REMEDY}, and the kernel module nft_socket",
             _rules_check(sample_rules.selection_by_user),
-            "faults that select a service by its user",
+            ("faults that select a service by its user",),
         ),
         Requirement(
             "cgroupMatch",
             "rules that select the sockets of a cgroup",
             f"{_NFT_REMEDY}, and Linux 5.13 or later with the module nft_socket",
             _rules_check(sample_rules.selection_by_cgroup),
-            "faults and probes that select a service by its cgroup",
+            ("faults and probes that select a service by its cgroup",),
         ),
         Requirement(
             "ownedTables",
             "nftables tables that end with their process",
             "upgrade to Linux 5.13 or later",
             trials.try_owned_table,
-            f"{_REDIRECTS}, and the `service` probe",
+            (_REDIRECTS, "the `service` probe"),
         ),
         Requirement(
             "redirectRules",
             "rules that intercept calls for a proxy",
             f"{_NFT_REMEDY}, and the kernel modules nft_redir, nft_nat, nft_ct and nft_socket",
             _rules_check(sample_rules.redirect),
-            _REDIRECTS,
+            (_REDIRECTS,),
         ),
         Requirement(
             "transparentProxy",
             "rules that deliver a pod's connections to a proxy (TPROXY)",
             f"{_NFT_REMEDY}, and the kernel module nft_tproxy",
             _rules_check(sample_rules.inbound_redirect),
-            "proxy faults in front of a pod",
+            ("proxy faults in front of a pod",),
         ),
         Requirement(
             "packetLog",
             "rules that copy packets to the peer",
             f"{_NFT_REMEDY}, and the kernel modules nft_log, nfnetlink_log and nft_socket",
             _rules_check(sample_rules.observation),
-            "the `service` probe",
+            ("the `service` probe",),
         ),
         Requirement(
             "addressRules",
             "rules that change DNS responses and translate addresses",
             f"{_NFT_REMEDY}, and the kernel module nft_nat",
             _rules_check(sample_rules.address_change),
-            "address_change",
+            ("address_change",),
         ),
         Requirement(
             "socketDestroy",
             "a kernel that can close the connections of other programs",
             "boot a kernel that has CONFIG_INET_DIAG_DESTROY and the module tcp_diag",
             trials.try_closing_connection,
-            "interception of connections that are already open",
+            ("interception of connections that are already open",),
         ),
         Requirement(
             "trafficControl",
@@ -314,7 +314,7 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
             "cgroup v2 with the permission to create cgroups",
             "boot with systemd.unified_cgroup_hierarchy=1, and start the peer as root",
             _check_cgroup2,
-            "running each stressor in its own cgroup",
+            ("running each stressor in its own cgroup",),
         ),
         Requirement(
             "ioController",
@@ -327,7 +327,7 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
             "systemd as the first process",
             "use a command in place of a unit",
             _check_systemd,
-            "process_restart of a unit",
+            ("process_restart of a unit",),
         ),
         Requirement("kubernetes", "a Kubernetes node", "apply deploy/kubernetes/nodes", _check_kubernetes),
         Requirement("faketime", "libfaketime", "install the package libfaketime", _check_faketime),

@@ -181,7 +181,7 @@ def _check_capabilities() -> Iterator[PreflightCheck]:
             fix = requirement.remedy
         elif obstacle:
             reason = f"could not be tried, so this may or may not work: {obstacle}"
-            fix = "repeat this as root, when the machine is less busy"
+            fix = "repeat this when the machine is less busy" if os.geteuid() == 0 else "repeat this as root"
         else:
             yield PreflightCheck(requirement.name, "ok", requirement.meaning)
             continue
@@ -189,8 +189,7 @@ def _check_capabilities() -> Iterator[PreflightCheck]:
         affected_features = [
             *check.unavailable_features,
             *(fault.type for fault in faults if requirement.name in fault.needs),
+            *requirement.also_needed_for,
         ]
-        if requirement.also_needed_for:
-            affected_features.append(requirement.also_needed_for)
         checks_by_reason[reason] = replace(check, unavailable_features=tuple(dict.fromkeys(affected_features)))
     yield from checks_by_reason.values()

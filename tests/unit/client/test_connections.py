@@ -109,8 +109,9 @@ async def test_a_local_peer_is_looked_up_again_only_after_its_connection_has_end
             assert await transport.call_once(ApiRequest("GET", path, text=True), address, 5) == path
     assert listener.connections == 2, "the lookup makes one connection, and all requests share another"
     socket_path.unlink(missing_ok=True)
-    with pytest.raises(NotSentError, match="you do not run a peer"):
+    with pytest.raises(NotSentError, match="you do not run a peer") as refusal:
         await transport.call_once(ApiRequest("GET", "/one"), address, 5)
+    assert "with sudo" in refusal.value.hint
 
 
 async def test_a_timeout_is_reported_as_a_timeout(listener: Listener) -> None:
