@@ -52,7 +52,7 @@ async def hooked(folder: Path, *command: str) -> AsyncIterator[tuple[HookFolder,
             yield hooks, process.stdout
     finally:
         os.killpg(process.pid, signal.SIGKILL)
-        await process.wait()
+        await process.communicate()  # The pipe stays open until the command's children have ended too.
 
 
 async def stacks_in(hooks: HookFolder, file: str) -> list[Stack]:
