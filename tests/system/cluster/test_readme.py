@@ -53,13 +53,15 @@ def test_the_templates_that_are_named(terminal: UserTerminal) -> None:
 
 
 def test_the_settings_of_a_peer(terminal: UserTerminal) -> None:
-    """The documented config file is accepted. Only its data directory is overridden, as a test may not write there."""
+    """The documented config file is accepted."""
     (terminal.folder / "peer.yaml").write_text(
         terminal.here(
-            re.findall(r"^```yaml\n(name: .*?)^```", read_page("guides/cluster"), re.MULTILINE | re.DOTALL)[0]
+            re.findall(r"^```yaml\n(label: .*?)^```", read_page("guides/cluster"), re.MULTILINE | re.DOTALL)[0]
         )
     )
-    terminal.start("raftchaos peer --config peer.yaml --data-dir data")
+    terminal.start(
+        "raftchaos peer --config peer.yaml --data-dir data --listen 127.0.0.1:7480 --raft-listen 127.0.0.1:7481"
+    )
     address = terminal.here("127.0.0.1:7480")
     wait_until(lambda: responds_ok(address, "/readyz"), 30, "the peer is ready")
     wait_until(lambda: "zone=eu-1" in terminal.type("raftchaos node list"), 10, "it is registered")
