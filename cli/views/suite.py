@@ -35,7 +35,7 @@ def describe_progress(view: SuiteRunView) -> str | None:
     if progress.waiting_for_run is not None:
         return f"Waiting for the run {progress.waiting_for_run}, since only one suite runs at a time."
     if progress.remaining_seconds is None:
-        return None if view.stop_reason else f"Comparing the experiments of {view.id} with what is running."
+        return None if view.stop_reason else "Checking the experiments against the running services."
     if progress.waiting_for_task is not None:
         return describe_overlap(progress.waiting_for_task)
     if progress.task is None:

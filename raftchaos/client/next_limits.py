@@ -37,5 +37,5 @@ def next_limits_note(status: ClusterStatus) -> str | None:
     if not next_limits and not parts:
         parts.append(f"nothing {'else ' if has_unlisted_breach else ''}so far ({_LEAK_CAVEAT})")
     if has_unlisted_breach:
-        parts.insert(0, "the warnings say what is beyond its limit already")
+        parts.insert(0, "something is already past its limit (see the warnings)")
     return "; ".join(parts) or None

@@ -144,7 +144,7 @@ async def test_five_resources_are_listed_and_a_selected_node_has_its_own(
     ReportingAnalyst(served, served.peers[2], latest)
     text = (await ask("status")).out
     assert re.findall(r"/(\d+) will be full", text) == ["11", "12", "13", "14", "15"]
-    assert "the warnings say what is beyond its limit already" in text
+    assert "something is already past its limit (see the warnings)" in text
     assert re.findall(r"/(\d+) will be full", (await ask("status", "--node", "node-3")).out) == ["20"]
 
 
