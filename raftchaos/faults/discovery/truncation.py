@@ -25,6 +25,8 @@ MAX_SERVICE_BYTES: Final = 768 * 1024
 MAX_TRANSLATION_BYTES: Final = 2 * 1024 * 1024
 """The size limit of the translations, as JSON. With the services, they must fit into one message between peers."""
 MAX_OMITTED_NAMES: Final = 32_768
+_MAX_CALLS_SHARE: Final = 0.5
+"""The share of `MAX_SERVICE_BYTES` that the calls of one service may take."""
 _MAX_UNOWNED_LISTENERS: Final = 1_024
 """The limit for each namespace. Only a peer without root has more than a few."""
 
@@ -35,7 +37,7 @@ def truncate_inventory(inventory: NodeInventory) -> NodeInventory:
         replace(namespace, unowned_listeners=namespace.unowned_listeners[:_MAX_UNOWNED_LISTENERS])
         for namespace in inventory.namespaces
     )
-    inventory = replace(inventory, namespaces=namespaces)
+    inventory = _truncate_calls(replace(inventory, namespaces=namespaces))
     selected_keys = _fair_selection(inventory)
     translations_fit = _size(inventory.translations) <= MAX_TRANSLATION_BYTES
     services = tuple(service for service in inventory.services if _key(service) in selected_keys)
@@ -59,6 +61,20 @@ def truncate_inventory(inventory: NodeInventory) -> NodeInventory:
         omitted_names=tuple(sorted(checksums)) if can_list_omissions else None,
         gaps=(*inventory.gaps, DiscoveryGap(DiscoveryGapKind.TRUNCATED, ("services",))),
     )
+
+
+def _truncate_calls(inventory: NodeInventory) -> NodeInventory:
+    """Keep the first calls of each service, which are its busiest, so that their number cannot displace the service."""
+    sizes = Counter[tuple[int, str | None]]()
+    calls = []
+    for call in inventory.calls:
+        sizes[call.namespace, call.service] += _size(call)
+        if sizes[call.namespace, call.service] <= _MAX_CALLS_SHARE * MAX_SERVICE_BYTES:
+            calls.append(call)
+    if len(calls) == len(inventory.calls):
+        return inventory
+    gaps = dict.fromkeys([*inventory.gaps, DiscoveryGap(DiscoveryGapKind.TRUNCATED)])
+    return replace(inventory, calls=tuple(calls), gaps=tuple(gaps))
 
 
 def _fair_selection(inventory: NodeInventory) -> set[tuple[int, str]]:

@@ -85,6 +85,17 @@ def test_the_excess_of_one_user_blocks_only_the_names_that_were_left_out(excess:
         dependency_endpoints(omitted.name, HOST, [node(omitted), truncated])
 
 
+def test_a_service_with_too_many_destinations_keeps_its_busiest() -> None:
+    calls = tuple(
+        OutboundCall(service="cache", namespace=HOST, destination=TcpAddress(ADDRESS, port)) for port in range(100, 300)
+    )
+    truncated = truncate_inventory(replace(node(CACHE), calls=calls))
+    assert find_instances("cache", [truncated]) == [CACHE]
+    assert 0 < len(truncated.calls) < len(calls)
+    assert truncated.calls == calls[: len(truncated.calls)]
+    assert [gap.kind for gap in truncated.gaps] == [DiscoveryGapKind.TRUNCATED]
+
+
 def test_no_name_is_looked_up_if_the_omissions_cannot_be_listed() -> None:
     translations = tuple(AddressTranslation(address=TcpAddress(ADDRESS, port), targets=()) for port in range(500))
     many_programs = node(CACHE, *(server(f"x{number}", 8) for number in range(300)))
