@@ -174,6 +174,7 @@ with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(
 """
 
 
+@pytest.mark.loopback_only  # psutil reads all sockets once for each process, including those of other tests.
 def test_own_addresses_and_own_connections_are_recognized() -> None:
     subprocess.run([sys.executable, "-c", LOCAL_CHECKS], check=True, timeout=WAIT_SECONDS)
 
