@@ -1,141 +1,70 @@
 #!/usr/bin/env python3
-"""Write this release's data directories, which later releases must be able to open.
+"""Write all data of this release that later releases must be able to open.
 
-`python tests/data/make.py` writes tests/data/VERSION. It replaces that folder only as long as the changelog marks the
-version as unreleased.
+`python tests/data/make.py` writes the following, and replaces it only as long as the changelog marks the version as
+unreleased. The modules in `writers` describe the files.
 
-`log` is the data directory of a peer whose Raft log holds all entries, and `snapshot` is the same after a snapshot.
-`cluster.backup` is the output of `raftchaos backup`, and `expected.json` holds the tasks as the peer reported them.
+    VERSION/                   the data directories and the backup of a peer that has run tasks
+    VERSION/with-suites/       the same of a peer with suites, suite runs, schedules and a secret
+    VERSION/project/           the files of `init --all`, and a file of accepted findings
+    logs/VERSION.msgpack.xz    logs from the unit tests, with this release's snapshots of them
 """
 
 from __future__ import annotations
 
-import asyncio
-import json
+import lzma
 import shutil
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
-from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from raftchaos._version import VERSION
-from raftchaos.cluster.state_machine.machine import ReplicatedState
-from raftchaos.common.system.clock import SystemClock
-from raftchaos.node.data_directory import DataDirectory
-from raftchaos.raft.replica import Replica, ReplicaConfig
-from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
-from tests.support.processes.http_traffic import Upstream
-
-TASK_FIELDS = ("id", "name", "status", "verdict", "reason")
-EXCLUDED_FILES = (
-    "*.sock",
-    "proxy",
-    "main",
-    "audit",
-    "*.pysyncobj",
-    "identity",
-)  # "identity" holds keys, and a peer creates new ones.
+from tests.data.writers.logs import write_logs
+from tests.data.writers.peer_files import write_peer_files
+from tests.data.writers.project_files import write_project_files
+from tests.data.writers.suites import create_suites
+from tests.data.writers.tasks import create_tasks
+from tests.support.earlier_directories import DATA
+from tests.support.paths import REPOSITORY_ROOT
 
 
-def create_tasks(cluster: Cluster, shop: Shop) -> None:
-    """Create a completed, a cancelled, a halted and a paused task, and one without targets."""
-    peer = cluster["node-1"]
-    targets = {"names": ["node-1"]}
-    cluster.wait_task(cluster.submit(orchestration("parallel", [outage("one", 1)], targets), id="done"), 30)
-    long_experiment = orchestration("sequential", [outage("long", 300)], targets)
-    cluster.submit(long_experiment, id="cancelled")
-    wait_until(lambda: peer.get("/api/v1/tasks/cancelled")["status"] == "running", 10, "it runs")
-    peer.post("/api/v1/tasks/cancelled/cancel", {"reason": "enough"})
-    cluster.wait_task("cancelled", 30)
-    cluster.submit(long_experiment, id="halted")
-    peer.post("/api/v1/tasks/halted/pause")
-    peer.post("/api/v1/halt", {"reason": "smoke", "id": "smoke"})
-    cluster.wait_task("halted", 30)
-    peer.post("/api/v1/resume", {})
-    without_targets = orchestration(
-        "leaderAssigned", [outage("one", 1)], {"selector": {"no": "node"}, "onNoTargets": "skip"}
-    )
-    cluster.wait_task(cluster.submit(without_targets, id="nobody"), 30)
-    cluster.submit(orchestration("peerToPeer", [outage("one", 5)], safety={"deadlineSeconds": 60}), id="paused")
-    peer.post("/api/v1/tasks/paused/pause")
-    shop.close()
-    wait_until(lambda: not peer.status()["activeFaults"], 10, "nothing is on")
-    peer.delete("/api/v1/proxies/web")
+def check_publishable(folder: Path) -> None:
+    """Exit if a file below a folder holds a private key, or a path of this machine.
 
-
-async def take_snapshot(data: Path) -> None:
-    """Take a snapshot, as a peer does when its log has grown."""
-    directory = DataDirectory(data)
-    identity = directory.identity
-    assert identity is not None
-    machine = ReplicatedState()
-    address = "127.0.0.1:0"
-    config = ReplicaConfig(
-        name=identity.name,
-        cluster_id=identity.cluster,
-        directory_id=identity.directory_id,
-        incarnation=identity.incarnation,
-        data_dir=data,
-        listen=address,
-        advertise=address,
-        entries_before_snapshot=4,
-    )
-    replica = Replica.open(config, machine, clock=SystemClock())
-    await replica.start()
-    async with asyncio.timeout(60):
-        await replica.waiters.until(
-            lambda: replica.status().leader_ready and replica.node.state.journal.first_index > 1
-        )
-    await replica.close()
-    directory.close()
-    (data / "raft" / "snapshot.pysyncobj").unlink()
-
-
-def make(root: Path, target: Path) -> None:
-    """Run a peer and save its files in `target`."""
-    cluster = Cluster(root)
-    upstream = Upstream()
-    shop = Shop(cluster, upstream)
-    try:
-        shop.start(1)
-        create_tasks(cluster, shop)
-        peer = cluster["node-1"]
-        views: list[dict[str, Any]] = peer.get("/api/v1/tasks")["tasks"]
-        expected = {
-            "index": peer.status()["index"],
-            "tasks": [{key: view[key] for key in TASK_FIELDS} for view in views],
-        }
-        arguments = ("-m", "raftchaos.cli.main", "backup", str(target / "cluster.backup"))
-        subprocess.run([sys.executable, *arguments, "--peer", f"127.0.0.1:{peer.api}"], check=True)
-        assert peer.stop() == 0, peer.output()
-    finally:
-        cluster.end()
-        upstream.close()
-    (target / "expected.json").write_text(json.dumps(expected, indent=2, sort_keys=True) + "\n")
-    shutil.copytree(peer.data, target / "log", ignore=shutil.ignore_patterns(*EXCLUDED_FILES))
-    shutil.copytree(target / "log", target / "snapshot")
-    asyncio.run(take_snapshot(target / "snapshot"))
+    The address book and the undo journal have to name the peer's temporary data directory, which reveals nothing.
+    """
+    forbidden_texts = ("PRIVATE KEY", f"{REPOSITORY_ROOT}/", f"{sys.prefix}/", "/pytest-of-")
+    for file in filter(Path.is_file, folder.rglob("*")):
+        content = lzma.decompress(file.read_bytes()) if file.suffix == ".xz" else file.read_bytes()
+        for text in forbidden_texts:
+            if text.encode() in content:
+                sys.exit(f"Found {text!r} in {file.relative_to(folder)}, which must not be committed.")
 
 
 def main() -> None:
     """Write the data of this release. The data of a published release must never change."""
-    target = Path(__file__).parent / VERSION
-    changelog = (Path(__file__).parents[2] / "CHANGELOG.md").read_text()
-    if target.exists() and f"## {VERSION} (unreleased)" not in changelog:
+    target = DATA / VERSION
+    if target.exists() and f"## {VERSION} (unreleased)" not in (REPOSITORY_ROOT / "CHANGELOG.md").read_text():
         sys.exit(
             f"{VERSION} has been released, so its data must stay. Add a migration to "
             "raftchaos/common/records/migrations.py."
         )
     with tempfile.TemporaryDirectory() as root:
         new_data = Path(root) / VERSION
-        new_data.mkdir()
-        make(Path(root), new_data)
+        new_logs = Path(root) / f"{VERSION}.msgpack.xz"
+        write_peer_files(new_data, create_tasks)
+        # The recording and the readings name the host's mount points, which include those of any running test.
+        check_publishable(Path(root))
+        write_peer_files(new_data / "with-suites", create_suites, omitted_files=("recording", "readings"))
+        write_project_files(new_data / "project")
+        write_logs(new_logs)
+        check_publishable(Path(root))
         if target.exists():
             shutil.rmtree(target)
         shutil.move(new_data, target)
+        shutil.move(new_logs, DATA / "logs" / new_logs.name)
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from raftchaos.raft.entries import VOTER_CHANGE, MemberChange
 from raftchaos.raft.storage import bootstrap
@@ -30,3 +30,17 @@ def append_entry(data_dir: Path, payload: bytes) -> None:
 def add_voter(data_dir: Path) -> None:
     """Record in the log that a second voter has joined."""
     append_entry(data_dir, MemberChange(VOTER_CHANGE, "add", "node-2", "127.0.0.1:1").encode())
+
+
+def releases_with(path: str) -> list[str]:
+    """Return the releases whose data has a file or a folder."""
+    return sorted(folder.name for folder in DATA.glob("[0-9]*") if (folder / path).exists())
+
+
+def known_part(actual: Any, expected: Any) -> Any:
+    """Return a response without the fields that the expected one lacks, at any depth. A later release may add some."""
+    if isinstance(actual, dict) and isinstance(expected, dict):
+        return {key: known_part(value, expected[key]) for key, value in actual.items() if key in expected}
+    if isinstance(actual, list) and isinstance(expected, list) and len(actual) == len(expected):
+        return list(map(known_part, actual, expected, strict=True))
+    return actual

@@ -24,7 +24,7 @@ from raftchaos.node.proxies.proxy_config import ProxyConfig
 from raftchaos.peer.recovery.earlier_release import ARCHIVE
 from raftchaos.raft.entries import APPLY_COMMAND, Call
 from raftchaos.raft.storage import bootstrap
-from tests.support.earlier_directories import DATA, add_voter, copy_directory
+from tests.support.earlier_directories import DATA, add_voter, copy_directory, known_part, releases_with
 from tests.support.processes.cluster_driver import (
     ApiError,
     Cluster,
@@ -90,6 +90,27 @@ def test_a_backup_of_that_release_is_restored(cluster: Cluster, tmp_path: Path, 
     peer.start()
     wait_until(peer.ready, 20, f"it is ready\n{peer.output()}")
     assert_shows_history(peer, expected_history(release))
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("release", releases_with("with-suites"))
+def test_a_peer_finishes_the_suite_runs_of_that_release(
+    cluster: Cluster, shop: Shop, tmp_path: Path, release: str
+) -> None:
+    """The paused task of the first run ends at its deadline, and the remaining experiments run."""
+    responses = json.loads((DATA / release / "with-suites" / "expected.json").read_text())["responses"]
+    peer = cluster.peers["node-1"] = PeerProcess("node-1", tmp_path, shop.proxies("node-1"))
+    copy_directory(release, "with-suites/snapshot", peer.data)
+    peer.start(extra=INSECURE)
+    wait_until(peer.ready, 60, f"it is ready\n{peer.output()}")
+    shop.samplers["node-1"] = Sampler(shop.ports["node-1"], "/node-1")
+    wait_until(lambda: peer.get("/api/v1/suite-runs/queued")["status"] == "finished", 200, "both have finished", 0.5)
+
+    for run_id in ("unfinished", "queued"):
+        run = peer.get(f"/api/v1/suite-runs/{run_id}")
+        assert (run["stopReason"], run["cells"][-1]["verdict"]) == (None, "observed"), run
+    for path in ("suite-runs/first", "suite-runs/second", "suites/weekly", "schedules/with-secret"):
+        assert known_part(peer.get(f"/api/v1/{path}"), responses[path]) == responses[path]
 
 
 def test_a_larger_cluster_of_0_3_0_is_restored_at_one_peer_and_the_others_keep_their_files(

@@ -188,3 +188,12 @@ def test_the_audit_trail_says_which_secret_goes_to_which_address() -> None:
     source = PrometheusSource("https://prometheus", "up", {"Authorization": "token"})
     (recorded,) = summarize_command(c.SaveObjectives([replace(objective("a"), source=source)]))["objectives"]
     assert (recorded["source"]["url"], recorded["source"]["secretHeaders"]) == (source.url, source.secret_headers)
+
+
+def test_a_removed_objective_leaves_the_others_in_place(driver: StateMachineDriver) -> None:
+    save(driver, "kept")
+    source = replace(objective("removed").source, tenant_headers={"X-Scope-OrgID": "shop"})
+    driver.must(c.SaveObjectives([replace(objective("removed"), source=source)]))
+    driver.must(c.DropObjective("removed"))
+    assert not driver.do(c.DropObjective("removed"))["ok"]
+    assert list(driver.state.objectives) == ["kept"]

@@ -203,3 +203,12 @@ def test_a_backup_has_no_secrets_and_its_suites_do_not_run_by_themselves(cluster
     cluster.machine.state = replace(cluster.state, suites=state.suites)
     assert_refused(cluster.do(c.StartSavedSuite("new", "weekly")), "refused", "KEY")
     assert_refused(cluster.do(c.SuspendSuite("weekly", False, 1)), "refused", "KEY")
+
+
+def test_the_run_of_a_deleted_suite_goes_on(cluster: SuiteCluster) -> None:
+    save(cluster, suite_of(SLOW))
+    cluster.must(c.StartSavedSuite(RUN, "weekly"))
+    cluster.must(c.DropSuite("weekly"))
+    assert not cluster.state.suites
+    assert_refused(cluster.do(c.DropSuite("weekly")), "not-found")
+    assert cluster.wait().counts.passed == 1

@@ -1,0 +1,63 @@
+"""Writes the files that users keep in their own repositories.
+
+`chaos` is the folder of `init --all`, in which a user has then edited one experiment, accepted the failure of another,
+and deleted a third. `accepted.yaml` is a scan's file of accepted findings. `expected.json` says what both hold.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import msgspec
+import yaml
+from msgspec.structs import replace
+
+from raftchaos.cli.init import all_services
+from raftchaos.cli.main import main
+from raftchaos.cli.scan.files import write_accepted
+from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
+from raftchaos.onboarding.service_experiments import plan_experiments
+from raftchaos.scan.wording.accepted import with_findings
+from tests.support.scan_recordings import corpus
+from tests.support.scan_recordings.judgments import judge_recording
+from tests.support.service_maps import map_of_links
+
+
+def write_project_files(target: Path) -> None:
+    """Write the files to a new folder."""
+    target.mkdir()
+    expected = {**_write_experiments(target / "chaos"), "acceptedFindings": _write_accepted(target / "accepted.yaml")}
+    (target / "expected.json").write_text(json.dumps(expected, indent=2, sort_keys=True) + "\n")
+
+
+def _write_experiments(folder: Path) -> dict[str, Any]:
+    # A real discovery would list the services of the machine that runs this.
+    with mock.patch.multiple(
+        all_services,
+        discover_services=lambda *_: map_of_links("shop cache"),
+        read_environments=lambda _: {},
+        accepted_experiments=lambda plan, *_: list(plan_experiments(plan)),
+    ):
+        assert main(["init", str(folder), "--all", "--optional", "shop=cache", "--allow", "restartService"]) == 0
+    edited, accepted, deleted, *untouched = sorted(folder.glob("shop/experiments/*.yaml"))
+    edited.write_text(edited.read_text() + "# Ask the shop's team before you run this.\n")
+    acceptance = "No timeout yet."
+    heading = "  annotations:\n"
+    accepted.write_text(accepted.read_text().replace(heading, f"{heading}    {ACCEPTED_ANNOTATION}: {acceptance}\n"))
+    names = {file: yaml.safe_load(file.read_text())["metadata"]["name"] for file in (edited, accepted, *untouched)}
+    deleted.unlink()
+    return {
+        "acceptances": {name: acceptance if file == accepted else None for file, name in names.items()},
+        "userChanges": {edited.name: "edited", deleted.name: "deleted"},
+    }
+
+
+def _write_accepted(file: Path) -> list[dict[str, Any]]:
+    findings = judge_recording(corpus.read("shops/python-weak")).findings()
+    entries = sorted(with_findings([], findings), key=lambda entry: entry.fingerprint)
+    entries[0] = replace(entries[0], reason="The fix is planned.")
+    write_accepted(file, entries)
+    return msgspec.to_builtins(entries)
