@@ -15,7 +15,7 @@ import click
 from raftchaos.cli.completion import complete_node
 from raftchaos.cli.options import CommandGroup, client_options, output_option
 from raftchaos.cli.peers.connection import call_peer
-from raftchaos.cli.views.nodes import nodes_table
+from raftchaos.cli.views.nodes import nodes_table, start_advice
 from raftchaos.cli.views.output import escape, format_value, show, split_camel_case, table, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.cluster.state.registry import NodeStatus
@@ -77,7 +77,7 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
         data,
         f"{escape(candidate.name)} is the only voter of the new cluster {cluster_id}, which begins with entry "
         f"{summary.last_index + 1}",
-        f"start it: raftchaos peer --name {escape(candidate.name)} --data-dir {escape(folder)}",
+        start_advice(candidate.name, folder),
         "then remove the lost nodes, and let new peers join with empty data directories",
     )
 

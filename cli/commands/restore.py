@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from raftchaos.cli.options import output_option
+from raftchaos.cli.views.nodes import start_advice
 from raftchaos.cli.views.output import escape, show
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.common.system.files import absolute_path
@@ -119,7 +120,7 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
         f"ended {len(restoration.ended_tasks)} unfinished tasks, dropped {len(restoration.dropped_nodes)} nodes",
         *schedule_lines,
         *([f"scans are no longer tasks, so those of the history are now in {escape(scans_file)}"] if has_scans else []),
-        f"start it: raftchaos peer --name {escape(peer_name)} --data-dir {escape(data_dir)}",
+        start_advice(peer_name, absolute_path(data_dir)),
         *unconfirmed_parts(restoration.unconfirmed_faults),
     )
     return unconfirmed_exit_code(restoration.unconfirmed_faults)

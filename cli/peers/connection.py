@@ -140,6 +140,8 @@ def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) 
     # "meant" is the address of a peer that runs on this machine on another port. The user probably meant that peer.
     if local_peer := error.details.get("meant"):
         return RunCommand(str(hint), _command_for_peer(context, local_peer, peers))
+    if hint == START_A_PEER and (login_hint := _login_hint(peers)):
+        return login_hint
     # Suggest the configuration that `raftchaos init` wrote, because a peer that is started without it has no proxies.
     if hint == START_A_PEER and os.path.isfile(_DEFAULT_PEER_CONFIG):
         return replace(START_A_PEER, command=f"{START_A_PEER.command} --config {_DEFAULT_PEER_CONFIG}")
@@ -159,6 +161,20 @@ def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) 
             return replace(hint, command=command_with_peer(root, hint.command, context.meta[PEERS_META_KEY]))
         case _:
             return hint
+
+
+def _login_hint(peers: str) -> str | None:
+    """Return how to go on if the command was for a cluster that the user has logged in to, which no new peer helps."""
+    try:
+        addresses, credentials = select_cluster(peers)
+    except RaftchaosError:
+        return None
+    if credentials is None or not (credentials.token or credentials.certificate):
+        return None
+    return (
+        "check that the cluster's peers run. If it was restored or has a new CA, get a new token, and run "
+        f"`raftchaos login {addresses[0]}`"
+    )
 
 
 def _restart_hint(peers: str) -> str | None:

@@ -1,4 +1,4 @@
-"""The table of nodes that `raftchaos status` and `raftchaos node list` print.
+"""The table of nodes that `raftchaos status` and `raftchaos node list` print, and how to start a recovered node.
 
 A *drained* node accepts no new runs.
 """
@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from raftchaos.cli.views.output import colorize, escape, table
+from raftchaos.common.identity.local_data_dirs import SERVICE_DATA_DIR
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
@@ -77,3 +79,15 @@ def nodes_table(nodes: Sequence[NodeView], health_scores: Mapping[str, float] | 
             cells.append(f"{health_scores[node.name]:.0f}" if node.name in health_scores else "-")
         rows.add_row(*cells)
     return rows
+
+
+def start_advice(name: str, data_dir: Path) -> str:
+    """Return the markup that says how to start the peer of a data directory that a command has prepared."""
+    from raftchaos.peer.system_service import unit
+
+    if data_dir == SERVICE_DATA_DIR and unit.is_installed():
+        return escape(
+            f"check that {unit.CONFIG_FILE} has the name {name} and its addresses, and start it: "
+            "systemctl enable --now raftchaos"
+        )
+    return escape(f"start it, with its options for addresses: raftchaos peer --name {name} --data-dir {data_dir}")

@@ -48,7 +48,7 @@ from raftchaos.verdicts.wording.explanations import explain_verdict
 
 _NO_RECORD_REASON: Final = (
     "the node has no record of this task: it was absent when the task ended, the task ended long ago, "
-    "or the record is unreadable, which the node's log then says"
+    "its data directory is new, or the record is unreadable, which the node's log then says"
 )
 
 

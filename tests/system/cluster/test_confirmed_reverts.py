@@ -171,6 +171,18 @@ def test_a_stopped_single_peer_is_named_instead_of_the_advice_to_found_a_cluster
         assert "`raftchaos peer" not in result.stderr
 
 
+@pytest.mark.usefixtures("no_other_peers")
+def test_a_user_with_a_token_is_told_to_log_in_again_and_not_to_start_a_peer(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (peer,) = cluster.start(1).running()
+    token = peer.cli("token", "create", "ann", "--role", "viewer").stdout.split()[0]
+    peer.stop()
+    monkeypatch.setenv("RAFTCHAOS_TOKEN", token)
+    result = peer.cli("task", "list")
+    assert (result.returncode, f"`raftchaos login 127.0.0.1:{peer.api}`" in result.stderr) == (3, True), result.stderr
+
+
 def test_a_halt_that_names_the_absent_peer_reaches_the_other_members(cluster: Cluster, machine: Machine) -> None:
     """An interrupted `run --wait` suggests this command if its peer is frozen or has died."""
     address = f"127.0.0.1:{machine.peer.api}"

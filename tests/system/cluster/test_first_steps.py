@@ -90,7 +90,7 @@ def simulate_new_machine(terminal: UserTerminal) -> None:
 @pytest.mark.release
 def test_the_first_ten_minutes(terminal: UserTerminal, tmp_path: Path) -> None:
     require_programs("pipx", "make")
-    (install_uv,) = re.findall(r"`(pipx [^`]+)`", introduction(README))
+    install_uv, extend_path = re.findall(r"`(pipx [^`]+)`", introduction(README))
     install, demo, tests = shell_commands(introduction(README))
     simulate_new_machine(terminal)
     # uv uses a Python 3.15 that it finds on the PATH, so the test needs only the package index.
@@ -101,6 +101,7 @@ def test_the_first_ten_minutes(terminal: UserTerminal, tmp_path: Path) -> None:
     terminal.environment["PATH"] = f"{user_programs}:{terminal.environment['PATH']}"
 
     terminal.type(install_uv, seconds=300)
+    terminal.type(extend_path)
     terminal.type(install, seconds=600)
     assert "No fault left behind" in terminal.type(demo, seconds=300)
     # CI runs the whole gate anyway, so one of its tests is enough here.
