@@ -137,6 +137,8 @@ class ProxySupervisor:
             await self._start_first_process()
         for process in self._draining.processes:
             await self._take_over_listeners(process)
+        if self.has_inherited_process:  # Its totals must not read as 0 until the first ping; see `traffic`.
+            self._store_telemetry(await self._require_client().telemetry(), await self._draining.poll())
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def ensure_started(self) -> None:

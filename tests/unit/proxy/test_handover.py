@@ -66,6 +66,16 @@ async def test_the_new_process_accepts_and_the_old_one_ends_with_its_last_connec
     await until(lambda: world.process.traffic.requests["2xx"] == 3)
 
 
+@pytest.mark.parametrize("is_upgrade", [False, True])
+async def test_the_inherited_totals_are_known_as_soon_as_the_supervisor_has_started(
+    world: ProxyProcessDriver, monkeypatch: pytest.MonkeyPatch, is_upgrade: bool
+) -> None:
+    await OldConnection.open(world)
+    await until(lambda: world.process.traffic.requests["2xx"] == 1)
+    await (upgrade(world, monkeypatch) if is_upgrade else restart(world))
+    assert world.process.traffic.requests["2xx"] == 1
+
+
 async def test_no_new_connection_fails_during_an_upgrade(
     world: ProxyProcessDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
