@@ -11,7 +11,9 @@ import logging
 import pickle
 import zlib
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+from types import MappingProxyType
 
 from raftchaos.analytics.analyst.insight_updater import InsightUpdater
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
@@ -33,8 +35,10 @@ class AnalystState:
     started_at: float
     """When the counting began, in seconds since the epoch."""
     last_reading_at: float | None = None
-    counted_ids: set[str] = field(default_factory=set)
-    """The IDs of the engine's incidents that have been counted."""
+    counted_ids: set[str] | None
+    """The IDs of the engine's incidents that have been counted, or None until an inherited recording is analyzed."""
+    inherited_drops: Mapping[str, int] = MappingProxyType({})
+    """The events that the recording had dropped when the counting began, by reason."""
     anomaly_counts: Counter[tuple[str, str, bool]] = field(default_factory=Counter)
     """The number of incidents for each (type, severity label, whether the anomaly is expected)."""
     detection_delays: LogHistogram = field(default_factory=LogHistogram)

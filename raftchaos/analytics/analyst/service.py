@@ -282,6 +282,8 @@ class AnalystService:
             insight_updater=InsightUpdater(engine.insight_tracker, engine.insights),
             proxy_directory=self._recording.proxy_directory,
             started_at=self._clock.wall(),
+            counted_ids=None if self._recording.end_time else set(),
+            inherited_drops=dict(self._recording.dropped),
         )
 
     def _record_observations(self, observations: Observations, after: float = -math.inf) -> None:
@@ -453,7 +455,10 @@ class AnalystService:
             is_stuck=self._insight_updater.is_stuck,
             components=self._insight_updater.components,
             forecast_failures=dict(self._insight_updater.failure_counts),
-            dropped_events=self._recording.dropped,
+            dropped_events={
+                reason: count - self._state.inherited_drops.get(reason, 0)
+                for reason, count in self._recording.dropped.items()
+            },
             detection_delays=self._state.detection_delays.pack(),
             saved_observations=self._saved_observation_count,
             can_pause=self._idle_seconds() >= _MIN_PAUSE_SECONDS,
@@ -472,13 +477,15 @@ class AnalystService:
     def _count_new_anomalies(self, anomalies: list[Anomaly]) -> None:
         """Count each incident once, with the severity that it had when it first appeared.
 
-        Incidents that opened before the last restart are skipped, because the previous analyst counted them.
+        The first analysis after a restart finds the incidents of the inherited recording again. They are skipped,
+        because the previous analyst counted them.
         """
         already_counted = self._state.counted_ids
         self._state.counted_ids = {anomaly.id for anomaly in anomalies}
-        counted_since = self._state.started_at - limits.MAX_EVENT_CLOCK_SKEW
+        if already_counted is None:
+            return
         for anomaly in anomalies:
-            if anomaly.id in already_counted or anomaly.opened_at < counted_since:
+            if anomaly.id in already_counted:
                 continue
             severity_label = next(label for threshold, label in SEVERITY_LABELS if anomaly.severity >= threshold)
             self._state.anomaly_counts[(str(anomaly.type), severity_label, anomaly.expected)] += 1

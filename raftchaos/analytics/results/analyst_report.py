@@ -75,7 +75,7 @@ class AnalystReport(Record, frozen=True, tag=True):
     forecast_failures: dict[str, int] = field(default_factory=dict)
     """The number of failed forecasts, by `NoInsightReason`."""
     dropped_events: dict[str, int] = field(default_factory=dict)
-    """The number of traffic events that were dropped instead of recorded, by reason."""
+    """The number of traffic events that were dropped instead of recorded since the analyst started, by reason."""
     detection_delays: list[int] = field(default_factory=list)
     """A packed `LogHistogram` of the delays, in milliseconds, from the start of a fault to the resulting incident."""
     saved_observations: int = 0

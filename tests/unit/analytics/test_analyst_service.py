@@ -110,6 +110,35 @@ def test_an_anomaly_first_detected_by_a_query_is_also_counted(tmp_path: Path) ->
     analyst.desk.close()
 
 
+def test_a_restarted_analyst_counts_only_new_anomalies(tmp_path: Path) -> None:
+    clock = FakeClock(START)
+    with closing(AnalystService(tmp_path, "node-1", clock)) as service:
+        record_minutes(service, clock, 30)
+        service.handle_message(FaultUpdate((KnownFault("t/1/0/node-1/1", clock.now, nodes=frozenset({"node-1"})),)))
+        record_minutes(service, clock, 3, failing=True)
+        clock.now += 15.0
+        assert LogHistogram.unpack(service.tick().detection_delays).count >= 1
+        service.save()
+    with closing(AnalystService(tmp_path, "node-1", clock)) as restarted:
+        for _ in range(2):
+            report = restarted.tick()
+            assert report.max_severity > 0
+            assert (report.anomalies, LogHistogram.unpack(report.detection_delays).count) == ((), 0)
+        record_minutes(restarted, clock, 15)
+        record_minutes(restarted, clock, 3, failing=True)
+        assert any(kind == "high_error_rate" for kind, *_ in restarted.tick().anomalies)
+
+
+def test_a_restarted_analyst_counts_dropped_events_from_zero(tmp_path: Path) -> None:
+    clock = FakeClock(START)
+    for _ in range(2):
+        with closing(AnalystService(tmp_path, "node-1", clock)) as service:
+            record_minutes(service, clock, 1)
+            service._recording.record_event("request", at=clock.now + 3600)
+            assert service.tick().dropped_events["ahead"] == 1
+            service.save()
+
+
 class RunningClock(FakeClock):
     """A clock that has advanced at each reading, like a real one."""
 
