@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import partial
+from typing import Final
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.common.system.clock import Clock
@@ -30,6 +31,12 @@ from raftchaos.monitoring.metrics.task_series import (
     task_counter_families,
 )
 
+_REPLICATED_COUNTERS: Final = frozenset({"raftchaos_task_completed_total", "raftchaos_notifications_dropped_total"})
+"""The counters that are read from the replicated state, and have no series until a new process has caught up with it.
+
+Prometheus would take their earlier values for a reset, and count all that they have ever counted once more.
+"""
+
 
 class MetricsExporter:
     """The exporter of a peer's metrics, including those of its child processes."""
@@ -39,6 +46,7 @@ class MetricsExporter:
         self._clock = clock
         self._counts = counts
         self._tasks = TaskSeries()
+        self._has_caught_up = False
         self._rendered: dict[str, tuple[Family, bytes]] = {}
         """The latest form of each family and its text, by name. Few families change between two scrapes."""
 
@@ -70,12 +78,20 @@ class MetricsExporter:
         ]
         now = self._clock.wall()
         insights = partial(insight_families, report, analyses, source.state, now)
-        return partial(self._render, copied_families, insights, source.state, int(now * 1000))
+        self._has_caught_up = self._has_caught_up or source.health().ready
+        unknown_names = frozenset() if self._has_caught_up else _REPLICATED_COUNTERS
+        return partial(self._render, copied_families, insights, source.state, int(now * 1000), unknown_names)
 
     def _render(
-        self, copied_families: list[Family], insights: Callable[[], Iterable[Family]], state: ClusterState, now_ms: int
+        self,
+        copied_families: list[Family],
+        insights: Callable[[], Iterable[Family]],
+        state: ClusterState,
+        now_ms: int,
+        unknown_names: frozenset[str],
     ) -> str:
-        families = [*copied_families, *insights(), *self._tasks.families(state, now_ms)]
+        all_families = [*copied_families, *insights(), *self._tasks.families(state, now_ms)]
+        families = [Family(family.name) if family.name in unknown_names else family for family in all_families]
         return b"".join(map(self._text_of, families)).decode()
 
     def _text_of(self, family: Family) -> bytes:

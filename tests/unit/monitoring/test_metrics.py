@@ -45,7 +45,7 @@ from raftchaos.monitoring.metrics.task_series import (
     skipping_schedules_family,
     suite_shares_family,
 )
-from raftchaos.monitoring.peer_health import DriftReport
+from raftchaos.monitoring.peer_health import DriftReport, PeerHealth
 from tests.support.analytics.insights import WARNING
 from tests.support.core.state_machine_driver import finish_command, orchestration, step
 from tests.support.core.suite_cluster import FAILS, NOT_APPLICABLE, SuiteCluster, suite_of
@@ -202,6 +202,19 @@ def test_an_ended_task_counts_by_its_result(source: FakeMetricsSource, metrics: 
     assert samples[key("raftchaos_task_status", task="t-1", status="cancelled")] == 1
     assert samples[key("raftchaos_tasks", status="cancelled")] == 1
     assert not [name for name, labels in samples if "progress" in name and ("task", "t-1") in labels]
+
+
+@pytest.mark.parametrize("counter", ["raftchaos_task_completed_total", "raftchaos_notifications_dropped_total"])
+def test_a_replicated_counter_is_exported_once_the_peer_has_caught_up(
+    source: FakeMetricsSource, metrics: MetricsExporter, monkeypatch: pytest.MonkeyPatch, counter: str
+) -> None:
+    def is_exported(*, ready: bool) -> bool:
+        monkeypatch.setattr(source, "health", lambda: PeerHealth(live=True, ready=ready))
+        return any(name == counter for name, _ in scrape(metrics))
+
+    assert not is_exported(ready=False)
+    assert is_exported(ready=True)
+    assert is_exported(ready=False), "a later election does not lower the counter"
 
 
 def test_series_of_tasks_are_bounded(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
