@@ -18,7 +18,7 @@ from grafana.source.queries import (
     selector,
     without_nan,
 )
-from grafana.source.words import HTTP_STATUSES, YES_IS_BAD
+from grafana.source.words import HEALTH_NOTE, HTTP_STATUSES, YES_IS_BAD
 
 NAME: Final = "raftchaos-analytics"
 PURPOSE: Final = "What will cross a limit and when, and what the experiments did to the service."
@@ -69,6 +69,12 @@ def _by_fault(counter: str) -> str:
     return f"{_sum_by('fault', increase(counter))} and ({injections} + {effects} > 0)"
 
 
+def _anomalies(expected: str, word: str) -> str:
+    """Return the new anomalies with this value of the label `expected`, with `word` after each type."""
+    counts = _sum_by("type, expected", growth("raftchaos_anomalies_total", expected=expected))
+    return f'label_replace({counts} > 0, "type", "$1 ({word})", "type", "(.+)")'
+
+
 _SECONDS_TO_LIMIT: Final = _ALL_SERIES.value("raftchaos_time_to_limit_seconds")
 _LIMITS: Final = Row(
     "What will cross a limit, and when?",
@@ -76,7 +82,8 @@ _LIMITS: Final = Row(
         table_panel(
             "Time to the limit",
             "A proxy's latency is in milliseconds, and its requests are per minute. "
-            "Which series will cross its limit or be full next, as far ahead as its history supports?",
+            "A short history gives a short forecast, and a series may still cross its limit after that ends. "
+            "Which series will cross its limit or be full next?",
             _column(f"clamp_max({_SECONDS_TO_LIMIT}, {NO_CROSSING_SECONDS})"),
             *(
                 _column(f"{values} and {_SECONDS_TO_LIMIT}")
@@ -101,7 +108,7 @@ _LIMITS: Final = Row(
             unit="short",
             column_units={"time left": "s", "forecast for": "s"},
             column_texts={
-                "time left": {"0": ("crossed", RED), str(NO_CROSSING_SECONDS): ("not expected", GREY)},
+                "time left": {"0": ("crossed", RED), str(NO_CROSSING_SECONDS): ("not in forecast", GREY)},
                 "warning": {"0": ("none", GREY), "1": ("later", YELLOW), "2": ("urgent", RED)},
             },
             wide_column="series",
@@ -148,7 +155,7 @@ _FINDINGS: Final = Row(
     (
         lines(
             "Health",
-            "How healthy is each node, and which component lowers the health?",
+            f"{HEALTH_NOTE} How healthy is each node, and which component lowers the health?",
             Query(
                 f"min by (node) ({_at_nodes(selector('raftchaos_health_score', component='total'))} >= 0)", "{{node}}"
             ),
@@ -163,14 +170,8 @@ _FINDINGS: Final = Row(
         lines(
             "Anomalies",
             "Which anomalies of the hosts and proxies were found, and does a fault explain them?",
-            *(
-                Query(
-                    or_none(
-                        f"{_sum_by('type, expected', growth('raftchaos_anomalies_total', expected=value))} > 0", "type"
-                    ),
-                    f"{{{{type}}}} {word}",
-                )
-                for value, word in (("true", "expected"), ("false", "unexpected"))
+            Query(
+                or_none(f"{_anomalies('true', 'expected')} or {_anomalies('false', 'unexpected')}", "type"), "{{type}}"
             ),
             stacked=True,
             width=8,

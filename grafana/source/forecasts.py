@@ -75,8 +75,9 @@ def forecast_panel(name: str, series: AnalyzedSeries, minutes: int, *, unit: str
     panel = lines(
         f"Forecast of {name}",
         "Straight lines lead from the present to one point of the forecast. The band is its 95 % interval. For a "
-        "resource that will run out, the band shows only how much later that may happen, and `raftchaos status` also "
-        "says how much sooner. Where is the selected series that is closest to its limit heading?",
+        "resource that will run out, the band shows how much sooner or later that may happen. A band that is cut off "
+        "at 100 % hides the sooner part, which `raftchaos status` gives. "
+        "Where is the selected series that is closest to its limit heading?",
         Query(expression, "{{statistic}}"),
         band=("upper", "lower"),
         colors={"upper": "light-blue", "lower": "light-blue", "predicted": BLUE, "limit": RED},

@@ -31,7 +31,7 @@ from grafana.source.queries import (
     rate,
     selector,
 )
-from grafana.source.words import RESULTS, STEPS
+from grafana.source.words import RESULTS, RESULTS_NOTE, STEPS
 
 NAME: Final = "raftchaos-orchestration"
 PURPOSE: Final = (
@@ -147,8 +147,8 @@ _STEPS: Final = Row(
             points=True,
         ),
         bars(
-            "Verdicts",
-            "How did the experiments end?",
+            "Outcomes",
+            f"{RESULTS_NOTE} How did the experiments end?",
             Query(
                 f"sum by (result) ({cluster_increase('raftchaos_task_completed_total')})",
                 "{{result}}",
@@ -257,6 +257,7 @@ _SUITES: Final = Row(
         look_back(
             lines(
                 "Trend of the cells that passed",
+                f"Prometheus keeps 15 days by default, so raise its retention to see all {_TREND_DAYS}. "
                 "Has the system become weaker or stronger from run to run?",
                 # The window bridges an election, in which no peer exports the share.
                 Query(f"min by (job, suite) (last_over_time({_SHARE}[$__rate_interval]))", "{{suite}}"),

@@ -19,7 +19,16 @@ from grafana.source.panels import (
     table_panel,
 )
 from grafana.source.queries import Query, cluster, cluster_increase, growth, increase, per_node, rate, selector
-from grafana.source.words import NODE, RESULTS, STATUSES, YES_IS_BAD, YES_IS_GOOD, node_states
+from grafana.source.words import (
+    HEALTH_NOTE,
+    NODE,
+    RESULTS,
+    RESULTS_NOTE,
+    STATUSES,
+    YES_IS_BAD,
+    YES_IS_GOOD,
+    node_states,
+)
 from raftchaos.analytics.health import COMPONENT_SCALES, MIN_HEALTHY_SCORE, SATURATED_SHARE
 from raftchaos.monitoring.metrics.catalog.analytics import WarningLevel
 
@@ -143,7 +152,7 @@ ROWS: Final = (
             ),
             bars(
                 "Ended tasks",
-                "How did the experiments in the selected time range end?",
+                f"{RESULTS_NOTE} How did the experiments in the selected time range end?",
                 Query(
                     f"sum by (result) ({cluster_increase('raftchaos_task_completed_total')})",
                     "{{result}}",
@@ -153,7 +162,7 @@ ROWS: Final = (
             ),
             lines(
                 "Health of each peer",
-                "Which peer's traffic or machine has problems?",
+                f"{HEALTH_NOTE} Which peer's traffic or machine has problems?",
                 per_node(f"min by (instance) ({selector('raftchaos_health_score', component='total')} >= 0)"),
                 thresholds=((None, RED), (MIN_HEALTHY_SCORE, YELLOW), (80, GREEN)),
                 width=16,

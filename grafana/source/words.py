@@ -40,6 +40,12 @@ RESULTS: Final = {
 }
 """The colours of the results of a task."""
 
+RESULTS_NOTE: Final = (
+    "An experiment that did not complete counts by its status, whatever its verdict: "
+    "one that a failing probe has stopped counts as aborted."
+)
+HEALTH_NOTE: Final = "A node without traffic, or in its first seconds, has the score of its host alone."
+
 STATUSES: Final = {text: color for texts in (NODE, TASK) for text, color in texts.values()}
 """The colours of the statuses of nodes and tasks."""
 

@@ -139,7 +139,7 @@ ORCHESTRATION: Final[dict[str, Fact]] = {
     "Duration of steps": lambda data, record: 10 < data.of(result="succeeded").peak <= 30,
     "Duration of all steps": lambda data, record: data.of(le="30.0").peak > data.of(le="10.0").least,
     "Duration of tasks": lambda data, record: 10 < data.peak <= 60,
-    "Verdicts": lambda data, record: data.of(result="failed").last >= 1,
+    "Outcomes": lambda data, record: data.of(result="failed").last >= 1,
     "Parallel and sequential": lambda data, record: data.names("mode") >= {"parallel", "sequential"},
     "Active faults": lambda data, record: data.names("fault") == {"latency", "rate_limit", "http_error", "custom"},
     "Effect of each fault": lambda data, record: data.of(fault="latency").last > 20,

@@ -56,7 +56,8 @@ METRICS: Final = (
         name="raftchaos_task_completed_total",
         type="counter",
         unit="tasks",
-        description="Finished tasks of the cluster, by verdict, as counted in the replicated state",
+        description="Finished tasks of the cluster, as counted in the replicated state: completed ones by verdict, "
+        "and the others by status",
         labels={"result": RESULTS, "mode": MODES},
         cluster_wide=True,
     ),

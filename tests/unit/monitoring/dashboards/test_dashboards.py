@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +33,38 @@ def test_the_analytics_dashboard_is_short_and_begins_with_the_limits() -> None:
     titles = [panel["title"] for panel in lint.panels(DOCUMENTS["raftchaos-analytics.json"])]
     assert len(titles) <= 20
     assert titles[0] == "Time to the limit"
+
+
+def _panel(dashboard: str, title: str) -> Any:
+    return next(panel for panel in lint.panels(DOCUMENTS[f"raftchaos-{dashboard}.json"]) if panel["title"] == title)
+
+
+@pytest.mark.parametrize(
+    ("dashboard", "title", "caveat"),
+    [
+        ("overview", "Ended tasks", "whatever its verdict"),
+        ("orchestration", "Outcomes", "whatever its verdict"),
+        ("orchestration", "Trend of the cells that passed", "15 days"),
+        ("overview", "Health of each peer", "its host alone"),
+        ("analytics", "Health", "its host alone"),
+        ("analytics", "Time to the limit", "may still cross"),
+        ("analytics", "Forecast of an objective", "how much sooner or later"),
+    ],
+)
+def test_a_panel_that_is_easy_to_misread_says_what_it_leaves_out(dashboard: str, title: str, caveat: str) -> None:
+    assert caveat in _panel(dashboard, title)["description"]
+
+
+def test_a_crossing_is_not_ruled_out_beyond_the_forecast() -> None:
+    assert '"text": "not in forecast"' in json.dumps(_panel("analytics", "Time to the limit"))
+
+
+def test_the_placeholder_for_no_series_is_alone_in_its_legend() -> None:
+    for document in DOCUMENTS.values():
+        for panel in lint.panels(document):
+            for target in panel["targets"]:
+                if placeholder := re.search(r'label_replace\(vector\(0\), "(\w+)", "none"', target["expr"]):
+                    assert target["legendFormat"] == f"{{{{{placeholder[1]}}}}}", panel["title"]
 
 
 def test_links_to_runbooks_resolve() -> None:
