@@ -157,9 +157,15 @@ def runs_table(runs: Sequence[SuiteRunRow]) -> TableContent:
             escape(run.id),
             format_local(run.submitted_ms),
             colorize(run.stop_reason or run.status),
-            f"{run.counts.passed} of {run.counts.applicable}",
+            _format_passed(run),
             str(run.counts.failed),
             str(run.counts.untested),
             escape(run.exit_code),
         )
     return rows
+
+
+def _format_passed(run: SuiteRunRow) -> str:
+    if run.ended_ms is None:
+        return f"{run.counts.passed} so far"
+    return f"{run.counts.passed} of {run.counts.applicable}" if run.counts.tested else "none tested"

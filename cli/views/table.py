@@ -52,7 +52,7 @@ def suite_run_parts(view: SuiteRunView) -> list[RenderableType]:
     """Return the summary of a run, its table with the notes, and what to do about the other cells."""
     summary = view.summary
     style = STATUS_STYLES[summary_text.run_verdict(view.exit_code)]
-    parts: list[RenderableType] = ["", f"[bold {style}]{escape(summary_text.headline(view.counts))}[/]"]
+    parts: list[RenderableType] = ["", f"[bold {style}]{escape(summary_text.run_headline(view))}[/]"]
     parts += map(escape, filter(None, [summary_text.describe_trend(summary.trend), *summary_text.run_notes(view)]))
     changes = [
         f"[{_CHANGE_STYLES[change.kind]}]{line}[/]"

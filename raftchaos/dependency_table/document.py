@@ -72,7 +72,7 @@ def run_document(view: SuiteRunView, reports: Sequence[TaskReport]) -> model.Doc
         subject=view.suite,
         status=verdict,
         kind="Chaos suite",
-        conclusion=model.Conclusion(verdict, summary_text.headline(view.counts)),
+        conclusion=model.Conclusion(verdict, summary_text.run_headline(view)),
         facts=_facts(view),
         sections=sections,
     )
@@ -108,7 +108,7 @@ def _trend_bar(point: TrendPoint) -> str:
         tag("rect", class_="whole", width="100%", height=_BAR_HEIGHT),
         tag("rect", class_="share", width="100%", y=_BAR_HEIGHT - height, height=height),
     )
-    day = "now" if point.ended_ms is None else f"{datetime.fromtimestamp(point.ended_ms / 1000, UTC):%b %d}"
+    day = f"{datetime.fromtimestamp(point.ended_ms / 1000, UTC):%b %d}"
     return tag(
         "li",
         tag("b", summary_text.format_share(point.passed, point.applicable)),

@@ -30,7 +30,7 @@ def describe_change(cell: TableCell, earlier: PastResult) -> str:
 
 
 def status_notes(cells: Sequence[TableCell]) -> list[str]:
-    """Return the notes on earlier and accepted failures, and on why cells did not run."""
+    """Return the notes on earlier and accepted failures, and on the cells that a broken service has blocked."""
     notes = [
         f"{cell.experiment} was not tested again: {_past_text(cell.earlier)}."
         for cell in cells
@@ -43,7 +43,6 @@ def status_notes(cells: Sequence[TableCell]) -> list[str]:
             notes.append(f"{ACCEPTED_MARK} The failure of {cell.experiment} is accepted: {cell.acceptance}")
         elif cell.acceptance is not None and cell.verdict is Verdict.PASSED:
             notes.append(f"{cell.experiment} has passed. Remove its acceptance, which would hide a new failure.")
-    notes += [f"{cell.experiment} has no result: {cell.error}." for cell in cells if cell.error is not None]
     for service, count in Counter(cell.blocked_by for cell in cells if cell.blocked_by is not None).items():
         notes.append(
             f"{service} may still be broken, so {count} of the experiments on it and its callers did not run. "

@@ -48,7 +48,7 @@ def run_suites(view: SuiteRunView, reports: Sequence[TaskReport]) -> list[Suite]
         cases.append(Case("reverts", _RUN_GROUP, Result(Status.ERROR, message)))
 
     summary_lines = [
-        summary_text.headline(view.counts),
+        summary_text.run_headline(view),
         *summary_text.run_notes(view),
         *summary_text.describe_gaps(view),
     ]

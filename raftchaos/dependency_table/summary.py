@@ -23,11 +23,12 @@ from raftchaos.experiments.table_cells import CellStatus, Harm, TableCell
 
 def summarize(run: SuiteRunRow, cells: Sequence[TableCell], earlier_runs: Sequence[SuiteRunRow] = ()) -> SuiteSummary:
     """Return the summary of a run with these cells. `earlier_runs` are those of the same suite, oldest first."""
-    trend_runs = [*(earlier for earlier in earlier_runs if counts_in_trend(earlier.stop_reason)), run]
+    # A trend of the earlier runs alone would make a run without a result look as good as they were.
+    trend_runs = [] if _trend_point(run) is None else [*earlier_runs, run]
     changes = [change for change in map(_change, cells) if change is not None]
     failures = [failure for failure in map(_failure, cells) if failure is not None]
     return SuiteSummary(
-        passed_share=run.counts.passed_share,
+        passed_share=None if run.ended_ms is None else run.counts.passed_share,
         trend=tuple(point for point in map(_trend_point, trend_runs) if point is not None),
         changes=tuple(sorted(changes, key=lambda change: list(ChangeKind).index(change.kind))),
         failures=tuple(sorted(failures, key=_rank)),
@@ -39,7 +40,7 @@ def summarize(run: SuiteRunRow, cells: Sequence[TableCell], earlier_runs: Sequen
 
 def _trend_point(run: SuiteRunRow) -> TrendPoint | None:
     counts = run.counts
-    if counts.passed_share is None:
+    if run.ended_ms is None or counts.passed_share is None or not counts_in_trend(run.stop_reason):
         return None
     return TrendPoint(
         run=run.id,

@@ -8,6 +8,7 @@ from typing import Final
 from raftchaos.client.messages.suite_summary import CellChange, RankedFailure, TrendPoint
 from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteRunView
 from raftchaos.common.errors import RevertFailed
+from raftchaos.common.text import format_names
 from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.dependency_table.text import Remark, cell_subject, remarks
 from raftchaos.experiments.suites import StopReason, SuiteCounts, SystemPart
@@ -37,23 +38,50 @@ def run_verdict(exit_code: int | None) -> Verdict:
     return Verdict.INCONCLUSIVE if exit_code is None else verdicts.get(exit_code, Verdict.INCONCLUSIVE)
 
 
+def run_headline(view: SuiteRunView) -> str:
+    """Return what a report begins with: a run's progress, the reason why it has tested nothing, or its counts."""
+    if view.progress is not None:
+        progress = f"The run has not finished: {view.progress.done} of {view.progress.total} experiments are done."
+        results = _list_counts({"passed": view.counts.passed, **_other_results(view.counts)})
+        return f"{progress} So far, {results}." if results else progress
+    if refusal := _leading_refusal(view):
+        return f"No cell was tested: {refusal}."
+    return headline(view.counts)
+
+
+def _refusals(view: SuiteRunView) -> dict[str, list[str]]:
+    """Return the experiments of the refused cells, by the reason without its full stop."""
+    experiments_by_reason: dict[str, list[str]] = {}
+    for cell in view.cells:
+        if cell.error is not None:
+            experiments_by_reason.setdefault(cell.error.removesuffix("."), []).append(cell.experiment)
+    return experiments_by_reason
+
+
+def _leading_refusal(view: SuiteRunView) -> str | None:
+    """Return the first reason for a refusal in a run that has ended without testing a cell, or else None."""
+    if view.progress is not None or view.counts.tested:
+        return None
+    return next(iter(_refusals(view)), None)
+
+
 def headline(counts: SuiteCounts) -> str:
-    """Return the sentences with the share of the cells that passed, and the numbers of the others."""
+    """Return the sentences with the share of a finished run's cells that passed, and the numbers of the others."""
     if not counts.applicable:
         return "No cell applies."
+    if not counts.tested:
+        return "No cell was tested."
     share = format_share(counts.passed, counts.applicable)
     sentences = [f"{counts.passed} of {count_of(counts.applicable, 'applicable cell')} passed ({share})."]
-    other_counts = {
-        "failed": counts.failed,
-        "failed as accepted": counts.accepted,
-        "inconclusive": counts.could_not_tell,
-        "did not run": counts.not_run,
-    }
-    if others := _list_counts(other_counts):
+    if others := _list_counts({**_other_results(counts), "did not run": counts.not_run}):
         sentences.append(f"{others}.")
     if uncounted := _list_counts({"did not apply": counts.not_applicable, "gone": counts.gone}):
         sentences.append(f"Not counted: {uncounted}.")
     return " ".join(sentences)
+
+
+def _other_results(counts: SuiteCounts) -> dict[str, int]:
+    return {"failed": counts.failed, "failed as accepted": counts.accepted, "inconclusive": counts.could_not_tell}
 
 
 def _list_counts(counts: dict[str, int]) -> str:
@@ -83,11 +111,12 @@ def describe_ending(stop_reason: StopReason | None, exit_code: int | None) -> li
 
 
 def run_notes(view: SuiteRunView) -> list[str]:
-    """Return what a reader has to know before trusting the counts of a run."""
-    if view.progress is not None:
-        notes = [f"The run has not finished: {view.progress.done} of {view.progress.total} experiments are done."]
-    else:
-        notes = describe_ending(view.stop_reason, view.exit_code)
+    """Return what a reader has to know before trusting the counts of a run, besides its `run_headline`."""
+    notes = describe_ending(view.stop_reason, view.exit_code) if view.progress is None else []
+    leading_refusal = _leading_refusal(view)
+    for reason, experiments in _refusals(view).items():
+        if reason != leading_refusal:
+            notes.append(f"{format_names(experiments)} did not run: {reason}.")
     if not view.has_details:
         notes.append("The cluster has kept only the counts of this run.")
     if view.kept_count:
@@ -99,7 +128,7 @@ def _describe_restart(restart: RestartView) -> str:
     if restart.has_succeeded:
         ending = "so it was restarted"
     elif restart.error is not None:
-        ending = f"and its restart was refused: {restart.error}"
+        ending = f"and its restart was refused: {restart.error.removesuffix('.')}"
     else:
         ending = f"and its restart has not helped (task {restart.task})"
     return f"{restart.experiment} left {restart.service} broken, {ending}."

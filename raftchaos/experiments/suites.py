@@ -149,9 +149,14 @@ class SuiteCounts(ApiObject, frozen=True, kw_only=True):
         return self.passed + self.failed + self.accepted + self.could_not_tell + self.not_run
 
     @property
+    def tested(self) -> int:
+        """The number of applicable cells whose experiment has run."""
+        return self.applicable - self.not_run
+
+    @property
     def passed_share(self) -> float | None:
-        """The share of the applicable cells that passed, or None if no cell applies."""
-        return self.passed / self.applicable if self.applicable else None
+        """The share of the applicable cells that passed, or None if none of them was tested."""
+        return self.passed / self.applicable if self.tested else None
 
 
 class SuiteOutcome(ApiObject, frozen=True):

@@ -220,7 +220,9 @@ class SuiteController:
             message = status.message or f"suite {status.suite}"
             await self._emit_event(resource, status.phase, message, warning=status.phase == "Refused")
         if (run := status.last_run) is not None and run != old_status.last_run:
-            message = f"run {run.id}: {run.passed} of {run.applicable} cells passed, exit code {run.exit_code}"
+            has_tested = run.not_run < run.applicable
+            result = f"{run.passed} of {run.applicable} cells passed" if has_tested else "no cell was tested"
+            message = f"run {run.id}: {result}, exit code {run.exit_code}"
             await self._emit_event(resource, "RunFinished", message, warning=run.exit_code != 0)
 
     async def _emit_event(self, resource: SuiteResource, reason: str, message: str, *, warning: bool) -> None:

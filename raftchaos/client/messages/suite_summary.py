@@ -13,7 +13,7 @@ class TrendPoint(ApiObject, frozen=True, kw_only=True):
     """The share of the applicable cells that passed in one run."""
 
     run: str
-    ended_ms: int | None
+    ended_ms: int
     passed: int
     applicable: int
     passed_share: float
@@ -69,9 +69,9 @@ class SuiteSummary(ApiObject, frozen=True, kw_only=True):
     """What a team should know of a suite run. An old run of which only the counts are kept has no cells to list."""
 
     passed_share: float | None
-    """The share of the applicable cells that passed, from 0 to 1, or null if none applies."""
+    """The share of the applicable cells that passed, from 0 to 1, or null if none was tested or the run goes on."""
     trend: tuple[TrendPoint, ...]
-    """The kept earlier runs that nothing has interrupted, oldest first, and then this one."""
+    """The kept uninterrupted runs that have a share, ending with this one. Empty unless this is such a run."""
     changes: tuple[CellChange, ...]
     """Sorted by their kind."""
     failures: tuple[RankedFailure, ...]

@@ -108,13 +108,16 @@ def failing_cells_family(state: ClusterState, *, is_leader: bool) -> Family:
 
 
 def suite_shares_family(state: ClusterState, *, is_leader: bool) -> Family:
-    """Return the last point of each suite's trend. As with cells, only the leader has any."""
+    """Return the share of each suite's latest uninterrupted run. As with cells, only the leader has any.
+
+    A run that has tested nothing ends the series, since the share before it would look like a present success.
+    """
     shares = {}
     for run in state.finished_suite_runs.values() if is_leader else ():
-        share = None if run.outcome is None else run.outcome.counts.passed_share
-        if share is not None and counts_in_trend(run.stop_reason):
-            shares[run.name] = share
-    return by_label("raftchaos_suite_passed_ratio", shares)
+        if run.outcome is not None and counts_in_trend(run.stop_reason):
+            shares[run.name] = run.outcome.counts.passed_share
+    known_shares = {suite: share for suite, share in shares.items() if share is not None}
+    return by_label("raftchaos_suite_passed_ratio", known_shares)
 
 
 def _decode_stats(data: bytes) -> _FinishedTaskStats:

@@ -34,15 +34,15 @@ def global_notice_id(cluster: str, notice: Notice) -> str:
     return f"{cluster}/{notice.id}"
 
 
-def describe_notice(notice: Notice) -> str:
-    """Return a one-line description of a notice."""
+def describe_notice(notice: Notice, view: SuiteRunView | None = None) -> str:
+    """Return a one-line description of a notice. `view` is that of its suite run, if that is kept."""
     reason = notice.reason or describe_explanation(notice.explanation, plain=True)
     reason_suffix = f": {reason}" if reason else ""
     actor_suffix = f" by {notice.caller_name}" if notice.caller_name else ""
     if notice.kind == NoticeKind.REVERT_FAILED:
         return f"The fault of run {notice.run} on {notice.node} could not be reverted{reason_suffix}"
     if notice.suite_run is not None:
-        return describe_run(notice.suite_run)
+        return describe_run(notice.suite_run, view)
     if notice.kind == NoticeKind.HALTED:
         return f"The cluster was halted from {notice.node}{actor_suffix}{reason_suffix}"
     outcome = f"Task {notice.task} has ended: {notice.status}, verdict {notice.verdict}{reason_suffix}"
@@ -65,7 +65,7 @@ def webhook_body(cluster: str, notice: Notice, view: SuiteRunView | None = None)
         "cluster": cluster,
         "kind": notice.kind,
         "time": datetime.fromtimestamp(notice.wall_ms / 1000, UTC).isoformat(timespec="milliseconds"),
-        "text": describe_notice(notice),
+        "text": describe_notice(notice, view),
         "task": notice.task,
         "run": notice.run,
         "node": notice.node,
@@ -92,7 +92,7 @@ def slack_body(cluster: str, notice: Notice, view: SuiteRunView | None = None) -
     """Return the JSON body for Slack and compatible receivers. `view` is as for `webhook_body`."""
 
     def payload_with(lines: Iterable[str]) -> dict[str, Any]:
-        text = "\n".join([describe_notice(notice), *lines])
+        text = "\n".join([describe_notice(notice, view), *lines])
         for character, escape in _SLACK_ESCAPES:
             text = text.replace(character, escape)
         return {"text": f"{text}\n`{global_notice_id(cluster, notice)}`"}

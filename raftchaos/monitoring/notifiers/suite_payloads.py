@@ -15,13 +15,13 @@ from raftchaos.cluster.state.notices import EndedSuiteRun
 from raftchaos.dependency_table import summary_text
 
 
-def describe_run(run: EndedSuiteRun) -> str:
-    """Return one line with the verdict and the counts of a run."""
+def describe_run(run: EndedSuiteRun, view: SuiteRunView | None) -> str:
+    """Return one line with the verdict of a run, and its counts or the reason why it has tested nothing."""
     outcome = run.outcome
     verdict = summary_text.run_verdict(outcome.exit_code)
     sentences = [
         f"The run {run.id} of the suite {run.suite} has ended, verdict {verdict}.",
-        summary_text.headline(outcome.counts),
+        summary_text.headline(outcome.counts) if view is None else summary_text.run_headline(view),
         *summary_text.describe_ending(run.stop_reason, outcome.exit_code),
     ]
     return " ".join(sentences)

@@ -11,6 +11,8 @@ from msgspec.structs import replace
 
 from raftchaos.client.messages.suite_summary import ChangeKind
 from raftchaos.client.messages.suites import OtherExperiment, SuiteRunView
+from raftchaos.cluster.state_machine.commands import CancelSuiteRun
+from raftchaos.common.errors import Refused
 from raftchaos.common.verdict import Verdict
 from raftchaos.dependency_table import labels, summary_text
 from raftchaos.dependency_table.formats import render_suite_run
@@ -153,3 +155,50 @@ def test_a_real_run_has_a_report_at_every_stage(form: str) -> None:
     assert [failure.harm for failure in view.summary.failures] == [Harm.STAYED_BROKEN, Harm.OTHER]
     assert "Restart shop" in render_suite_run(view, form)
     assert render_suite_run(cluster.view("first"), form)
+
+
+SLOW = "shop-db-slow"
+DOWN = "shop-db-down"
+WARNING = "web2 has a warning. Wait for its end."
+
+
+@pytest.fixture
+def cluster() -> SuiteCluster:
+    """Return a cluster in which two runs have passed."""
+    cluster = SuiteCluster()
+    for run_id in ("first", "second"):
+        cluster.complete(suite_of(SLOW, DOWN), run_id)
+    return cluster
+
+
+def test_an_unfinished_run_leads_with_its_progress_and_an_interrupted_one_is_no_fall(cluster: SuiteCluster) -> None:
+    cluster.begin(suite_of(SLOW, DOWN))
+    assert summary_text.run_headline(cluster.view()) == "The run has not finished: 0 of 2 experiments are done."
+    cluster.advance_until(lambda: cluster.view().counts.passed)
+    view = cluster.view()
+    assert summary_text.run_headline(view).endswith("1 of 2 experiments are done. So far, 1 passed.")
+    assert (view.summary.passed_share, view.summary.trend) == (None, ())
+    cluster.must(CancelSuiteRun(view.id, "", False))
+    assert cluster.wait().summary.trend == ()
+
+
+def test_a_run_that_tested_nothing_gives_the_reason_once_and_has_no_share(cluster: SuiteCluster) -> None:
+    cluster.lookup_errors |= {name: [Refused(WARNING)] * 2 for name in (SLOW, DOWN)}
+    view = cluster.complete(suite_of(SLOW, DOWN), "refused")
+    assert summary_text.run_headline(view) == f"No cell was tested: {WARNING}"
+    assert (view.summary.passed_share, view.summary.trend, view.exit_code) == (None, (), 5)
+    for form in ("html", "markdown"):
+        document = render_suite_run(view, form)
+        assert (document.count("web2 has a warning"), "\xa0%" in document) == (1, False)
+    assert set(junit_cases(view).values()) == {"error"}
+    trend = cluster.complete(suite_of(SLOW, DOWN), "next").summary.trend
+    assert [point.run for point in trend] == ["first", "second", "next"]
+
+
+def test_cells_that_were_refused_for_one_reason_share_a_note() -> None:
+    refused = [cell(name, CellOutcome.NOT_TESTED, None, error=WARNING) for name in (SLOW, DOWN)]
+    view = view_of([*refused, recovered("a-b-slow")])
+    assert summary_text.run_headline(view).startswith("1 of 3 applicable cells passed")
+    (note,) = summary_text.run_notes(view)
+    assert SLOW in note
+    assert note.endswith(f"{DOWN} did not run: {WARNING}")

@@ -26,6 +26,7 @@ from raftchaos.cluster.state_machine.commands import CancelSuiteRun
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.counters.interface import Meter
+from raftchaos.common.errors import Refused
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunId
 from raftchaos.common.verdict import Verdict
@@ -324,6 +325,14 @@ def test_the_leader_reports_the_share_of_a_suites_latest_run_that_was_not_interr
     (sample,) = rendered_samples(suite_shares_family(cluster.state, is_leader=True))
     assert (sample.labels, sample.value) == ({"suite": "weekly"}, 0.5)
     assert rendered_samples(suite_shares_family(cluster.state, is_leader=False)) == []
+
+
+def test_a_suite_has_no_share_after_a_run_that_tested_nothing() -> None:
+    cluster = SuiteCluster()
+    cluster.complete(suite_of("shop-db-slow"), "first")
+    cluster.lookup_errors["shop-db-slow"] = [Refused("n1 has a warning")] * 2
+    cluster.complete(suite_of("shop-db-slow"), "second")
+    assert rendered_samples(suite_shares_family(cluster.state, is_leader=True)) == []
 
 
 def test_a_peer_reports_only_whether_its_own_state_differs(source: FakeMetricsSource, metrics: MetricsExporter) -> None:

@@ -80,9 +80,7 @@ export function SuiteRun({ id }) {
         <Loading problem={problem} />
       </>
     );
-  const { failures, changes } = run.summary;
-  // The share of an unfinished run would look like a fall.
-  const trend = run.summary.trend.filter((point) => point.endedMs);
+  const { failures, changes, trend } = run.summary;
   const tasks = new Map(run.cells.map((cell) => [cell.experiment, cell.task]));
   const stop = () => post(encodePath`/suite-runs/${id}/cancel`, { reason: "in the console" });
   const actions = (
@@ -112,10 +110,15 @@ export function SuiteRun({ id }) {
   );
 }
 
+/** Return the first reason for a refusal in a run that has ended without testing a cell. */
+const leadingRefusal = ({ progress, summary, cells }) =>
+  progress || summary.passedShare !== null ? undefined : cells.find((cell) => cell.error)?.error;
+
 function Outcome({ run }) {
   const { progress, counts, summary } = run;
   const [tone] = describeRun(run);
-  let headline = "No cell applies";
+  const refusal = leadingRefusal(run);
+  let headline = counts.notRun ? "No cell was tested" : "No cell applies";
   if (progress) headline = `${progress.done} of ${formatCount(progress.total, "experiment")} done`;
   else if (summary.passedShare !== null)
     headline = `${formatShare(summary.passedShare)} of the applicable cells passed`;
@@ -127,6 +130,11 @@ function Outcome({ run }) {
         {progress?.remainingSeconds > 0 && <span class="soft">{formatEstimate(progress.remainingSeconds)} left</span>}
       </p>
       {progress && <Activity progress={progress} />}
+      {refusal && (
+        <p>
+          <ApiMessage text={refusal} />
+        </p>
+      )}
       {run.stopReason && <p>{STOP_REASONS[run.stopReason] ?? camelCaseToWords(run.stopReason)}</p>}
       <dl>
         {[["passed", "Passed"], ...shownCounts].map(([name, label]) => (
@@ -215,7 +223,9 @@ const Changes = ({ changes, tasks }) => (
 );
 
 /** The table, with a row for each link and a column for each event. Below it are the reasons for missing results. */
-function Cells({ run: { cells: plainCells, summary, progress } }) {
+function Cells({ run }) {
+  const { cells: plainCells, summary, progress } = run;
+  const statedReason = leadingRefusal(run);
   const cells = plainCells.map((cell, index) => ({ ...cell, ...summary.cells[index] }));
   const rows = [...Map.groupBy(cells, ({ position }) => JSON.stringify([position.service, position.dependency]))];
   const events = [...new Set(cells.map((cell) => cell.position.fault))].sort(compareEvents);
@@ -239,7 +249,10 @@ function Cells({ run: { cells: plainCells, summary, progress } }) {
     },
   ];
   const unexplained = cells.filter(
-    (cell) => ["couldNotTell", "doesNotApply", "notRun"].includes(cell.status) && reasonOf(cell),
+    (cell) =>
+      ["couldNotTell", "doesNotApply", "notRun"].includes(cell.status) &&
+      reasonOf(cell) &&
+      reasonOf(cell) !== statedReason,
   );
   return (
     <Card title="Dependencies against events" class="cells">

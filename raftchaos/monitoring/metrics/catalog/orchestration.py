@@ -146,7 +146,7 @@ METRICS: Final = (
         type="gauge",
         unit="0 to 1",
         description="Share of the applicable cells that passed in a suite's latest run that nothing has interrupted; "
-        "exported only by the leader",
+        "absent if that run tested no cell, and exported only by the leader",
         labels={"suite": DynamicLabel.SUITES},
     ),
     Metric(

@@ -26,11 +26,12 @@ from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
 from raftchaos.experiments.statuses import ReasonCategory
 from raftchaos.experiments.suites import SuiteOutcome
+from raftchaos.experiments.table_cells import CellOutcome
 from raftchaos.monitoring.notifiers.config import SLACK, WEBHOOK, NotifierSettings
 from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
 from raftchaos.monitoring.notifiers.payloads import webhook_body
 from raftchaos.verdicts.wording.sentences import describe_explanation
-from tests.support.report.suite_runs import WEEKLY_RUN, failed, view_of
+from tests.support.report.suite_runs import WEEKLY_RUN, cell, failed, view_of
 from tests.support.services.notification_receiver import NotificationReceiver, run_probe, secret_file
 from tests.support.tls.server_certificates import write_certificate
 
@@ -177,6 +178,22 @@ async def test_the_end_of_a_suite_run_is_sent_with_its_summary(tmp_path: Path) -
     worst = lines.index("Failures, the most harmful first:") + 1
     assert lines[worst].startswith("• worker → postgres, long outage: failed audit, restarted (65 s). To do: ")
     assert lines[worst + 3] == "• and 2 more"
+
+
+async def test_a_suite_run_that_tested_nothing_is_sent_with_the_reason(tmp_path: Path) -> None:
+    refused = cell("shop-db-slow", CellOutcome.NOT_TESTED, None, error="web2 has a warning.")
+    view = view_of([refused], WEEKLY_RUN.earlier_runs, exit_code=5)
+    notice = replace(suite_notice(5), suite_run=EndedSuiteRun(view.id, "weekly", None, SuiteOutcome(view.counts, 5)))
+    async with NotificationReceiver() as receiver:
+        await webhook(tmp_path, receiver.url).send(notice, view)
+        await slack(tmp_path, receiver.url).send(notice, view)
+        await slack(tmp_path, receiver.url).send(notice)
+    webhook_payload, slack_payload, payload_without_view = receiver.bodies
+    assert webhook_payload["text"].endswith("verdict inconclusive. No cell was tested: web2 has a warning.")
+    assert webhook_payload["suiteRun"]["passedShare"] is None
+    assert slack_payload["text"].startswith(webhook_payload["text"])
+    assert "%" not in slack_payload["text"]
+    assert "No cell was tested." in payload_without_view["text"]
 
 
 @pytest.mark.parametrize(("advice_length", "failure_count"), [(1500, 1), (4000, 0)])
