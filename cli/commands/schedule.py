@@ -59,7 +59,8 @@ def list_(peers: str, output: str) -> None:
             escape(last_firing.task or last_firing.reason) if last_firing else "-",
             colorize(last_firing.outcome) if last_firing else "-",
         )
-    show(output, {"schedules": schedules}, rows)
+    listing = rows if schedules else "No single experiment has a schedule."
+    show(output, {"schedules": schedules}, listing, "For the schedules of suites, see `raftchaos suite list`.")
 
 
 @command.command("show")

@@ -43,6 +43,10 @@ REPORT_OPTION = click.option(
     help=f"Write the run's report; {REPORTS_HELP}",
 )
 _MAX_LISTED_RUNS = 10
+_WARNINGS_NOTE = (
+    'A scheduled run skips the experiments on a host with an "Act now" warning, which `raftchaos status` shows. '
+    "To run them regardless, add `runDespiteWarnings: true` under `schedule`."
+)
 
 
 @click.group("suite", cls=CommandGroup)
@@ -76,7 +80,8 @@ def save(
     from raftchaos.experiments.validation.loader import parse_suite
 
     document = suite_of(files, read_documents(files, settings, application=application))
-    resolved = parse_suite(document, "the suite").suite
+    parsed = parse_suite(document, "the suite")
+    resolved = parsed.suite
     name_remote_cluster(peers)
 
     async def save_document(client: Client) -> SuiteView:
@@ -89,7 +94,10 @@ def save(
 
     suite = call_peer(peers, save_document)
     plan = plan_parts(resolved, sum(map(estimate_seconds, resolved.experiments)))
-    show(output, suite, f"Saved the suite [bold]{escape(suite.name)}[/].", *plan, *schedule_parts(suite))
+    parts = [f"Saved the suite [bold]{escape(suite.name)}[/].", *plan, *schedule_parts(suite)]
+    if parsed.schedule is not None and not parsed.schedule.run_despite_warnings:
+        parts.append(_WARNINGS_NOTE)
+    show(output, suite, *parts)
 
 
 @command.command("list")

@@ -57,6 +57,27 @@ async def test_saving_says_what_gets_faults_and_when(served: ServedPeers, ask: A
     assert len(json.loads((await ask("suite", "save", str(folder), "--replace", "-o", "json")).out)["experiments"]) == 3
 
 
+@pytest.mark.parametrize(
+    ("spec", "has_note"),
+    [
+        ("{schedule: '@weekly'}", True),
+        ("{schedule: {cron: '@weekly', runDespiteWarnings: true}}", False),
+        ("{}", False),
+    ],
+)
+async def test_saving_says_whether_warnings_keep_a_run_from_testing(
+    ask: AsyncCliRunner, folder: Path, spec: str, has_note: bool
+) -> None:
+    (folder / "suite.yaml").write_text(f"{SUITE.partition('spec:')[0]}spec: {spec}")
+    result = await ask("suite", "save", str(folder))
+    assert (result.code, "runDespiteWarnings" in result.out) == (0, has_note)
+
+
+async def test_the_list_of_schedules_points_to_those_of_suites(ask: AsyncCliRunner, folder: Path) -> None:
+    await ask("suite", "save", str(folder))
+    assert "raftchaos suite list" in (await ask("schedule", "list")).out
+
+
 async def test_a_saved_suite_is_controlled_by_its_name(served: ServedPeers, ask: AsyncCliRunner, folder: Path) -> None:
     await ask("suite", "save", str(folder))
     assert "has not run yet" in (await ask("suite", "show", "weekly")).out

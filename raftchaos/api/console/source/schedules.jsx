@@ -60,7 +60,9 @@ export function Schedules() {
   );
   return (
     <>
-      <PageTitle subtitle="Experiments that run automatically.">Schedules</PageTitle>
+      <PageTitle subtitle="Single experiments that run automatically. The schedules of suites are under Services.">
+        Schedules
+      </PageTitle>
       <Card>
         {data ? (
           <Table
