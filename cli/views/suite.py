@@ -65,16 +65,18 @@ def submission_parts(view: SuiteRunView) -> list[str]:
 
 def plan_parts(suite: ResolvedSuite, estimated_seconds: float) -> list[RenderableType]:
     """Return what gets faults in a run of a suite, and how long that takes."""
-    from raftchaos.dependency_table.text import EVENT_LABELS
+    from raftchaos.dependency_table.cells import position_of
+    from raftchaos.dependency_table.text import event_label
 
     events_by_link: dict[tuple[str, str | None], list[str]] = {}
     for experiment in suite.experiments:
         if (cell := experiment.cell) is not None:
-            events_by_link.setdefault((cell.service, cell.dependency), []).append(cell.fault)
-    labels = {str(kind): label for kind, label in EVENT_LABELS.items()}
+            position = position_of(cell)
+            event = cell.fault if position is None else event_label(position)
+            events_by_link.setdefault((cell.service, cell.dependency), []).append(event)
     rows = table("service", "dependency", "events", no_wrap=["service", "dependency"])
     for (service, dependency), events in events_by_link.items():
-        event_labels = dict.fromkeys(labels.get(event, event) for event in events)
+        event_labels = dict.fromkeys(events)
         rows.add_row(escape(service), escape(dependency or "(one instance)"), escape(", ".join(event_labels)))
     parts: list[RenderableType] = ["These get faults:", rows] if events_by_link else []
     if other_names := [experiment.name for experiment in suite.experiments if experiment.cell is None]:

@@ -17,7 +17,7 @@ from raftchaos.client.messages.suite_summary import ChangeKind
 from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.dependency_table import summary_text
 from raftchaos.dependency_table.labels import with_unbreakable_parts
-from raftchaos.dependency_table.text import NO_EXPERIMENT, DependencyTable, build_table
+from raftchaos.dependency_table.text import DependencyTable, build_table
 from raftchaos.experiments.table_cells import CellStatus
 
 if TYPE_CHECKING:
@@ -179,6 +179,6 @@ def _cell_list(content: DependencyTable) -> RenderableType:
     rows = table(subject_header, "event", "result", no_wrap=[subject_header])
     for (subject, *labels), (_, *statuses) in zip(content.rows, content.statuses, strict=True):
         for event, label, status in zip(events, labels, statuses, strict=True):
-            if label != NO_EXPERIMENT:
+            if status is not None:
                 rows.add_row(escape(subject), escape(event), f"[{_style(status)}]{escape(label)}[/]")
     return rows

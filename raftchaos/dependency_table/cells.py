@@ -226,8 +226,10 @@ def _has_unchecked_work(position: CellPosition, report: TaskReport, outcome: Cel
     claims_no_work = outcome in (CellOutcome.NOT_RECOVERED, CellOutcome.UNKNOWN, CellOutcome.NOT_APPLICABLE)
     if observed is None or claims_no_work or _audit_results(report):
         return False
-    if position.dependency is None:  # Without a watched dependency, the calls of requests look like those of jobs.
-        return outcome is CellOutcome.RESUMED
+    if position.dependency is None:
+        # Without a watched dependency, the calls of requests look like those of jobs. If a service with requests also
+        # has jobs, the cells of its dependencies say so.
+        return outcome is CellOutcome.RESUMED and observed.requests is None
     return observed.has_unchecked_work or observed.result is ServiceResult.RESUMED
 
 

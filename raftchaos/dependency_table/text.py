@@ -29,6 +29,8 @@ EVENT_LABELS: Final = {
 NO_EXPERIMENT: Final = "-"
 """The label of an event that `init` or the user has left out."""
 _INSTANCE_LABEL: Final = "one instance"
+_CUT_OFF_LABEL: Final = "cut off"
+"""The event at a service's own instance. Its position has the fault of the long outage, which it does not resemble."""
 _FAILOVER_ADVICE: Final = (
     "Give the load balancer a short timeout for connecting, and let it try another instance. In nginx, these are "
     "`proxy_connect_timeout` and `proxy_next_upstream`."
@@ -63,18 +65,33 @@ class DependencyTable(NamedTuple):
 def build_table(cells: Sequence[TableCell]) -> DependencyTable:
     """Return a row for each dependency and then for the service's own instance, and a column for each event."""
     subjects = {(cell.position.service, cell.position.dependency) for cell in cells}
-    faults = [fault for fault in FaultKind if any(cell.position.fault is fault for cell in cells)]
+    present_events = {event_label(cell.position) for cell in cells}
+    events = [event for event in (*EVENT_LABELS.values(), _CUT_OFF_LABEL) if event in present_events]
     cells_at = defaultdict(list)
     for cell in cells:
-        cells_at[cell.position].append(cell)
+        cells_at[cell.position.service, cell.position.dependency, event_label(cell.position)].append(cell)
     rows = []
     statuses = []
     for service, dependency in sorted(subjects, key=lambda subject: (subject[0], subject[1] is None, subject[1])):
-        places = [cells_at[CellPosition(service, dependency, fault)] for fault in faults]
-        labels = ["; ".join(map(cell_label, place)) or NO_EXPERIMENT for place in places]
+        places = [cells_at[service, dependency, event] for event in events]
+        labels = [_place_label(place, dependency, event) for place, event in zip(places, events, strict=True)]
         rows.append([_row_name(service, dependency), *labels])
         statuses.append([None, *map(_most_urgent_status, places)])
-    return DependencyTable(["dependency", *(EVENT_LABELS[fault] for fault in faults)], rows, statuses, _notes(cells))
+    has_gaps = any(NO_EXPERIMENT in row for row in rows)
+    return DependencyTable(["dependency", *events], rows, statuses, _notes(cells, has_gaps=has_gaps))
+
+
+def event_label(position: CellPosition) -> str:
+    """Return the name of a cell's column."""
+    is_cut_off = position.dependency is None and position.fault is FaultKind.DOWN
+    return _CUT_OFF_LABEL if is_cut_off else EVENT_LABELS[position.fault]
+
+
+def _place_label(cells: Sequence[TableCell], dependency: str | None, event: str) -> str:
+    """Return the text at a place in the table. It is blank where no experiment is to be expected."""
+    if cells:
+        return "; ".join(map(cell_label, cells))
+    return "" if dependency is None or event == _CUT_OFF_LABEL else NO_EXPERIMENT
 
 
 def _row_name(service: str, dependency: str | None) -> str:
@@ -88,22 +105,21 @@ def _most_urgent_status(cells: Sequence[TableCell]) -> CellStatus | None:
 
 def cell_subject(position: CellPosition) -> str:
     """Return the row and the column of a cell, such as "shop → redis, short outage"."""
-    event = "cut off" if position.dependency is None else EVENT_LABELS[position.fault]
-    return f"{_row_name(position.service, position.dependency)}, {event}"
+    return f"{_row_name(position.service, position.dependency)}, {event_label(position)}"
 
 
 def _list_cells(cells: Sequence[TableCell]) -> str:
     return "; ".join(cell_subject(cell.position) for cell in cells)
 
 
-def _notes(cells: Sequence[TableCell]) -> list[str]:
+def _notes(cells: Sequence[TableCell], *, has_gaps: bool) -> list[str]:
     notes = ["Only the requests and the work that occurred meanwhile were judged."]
     if any(cell.requests is not None and cell.requests.bad for cell in cells):
         notes[0] += " The counts are of the requests that failed or were late."
     if any(cell.has_changed for cell in cells):
         notes.append(f"A {CHANGED_MARK} marks a cell that has changed.")
     notes += status_notes(cells)
-    if _has_gaps(cells):
+    if has_gaps:
         notes.append(
             f"A {NO_EXPERIMENT} was not tested, because it has no experiment. `init` says why it leaves one out."
         )
@@ -123,13 +139,6 @@ def _notes(cells: Sequence[TableCell]) -> list[str]:
             f"{_list_cells(redirected)}."
         )
     return notes
-
-
-def _has_gaps(cells: Sequence[TableCell]) -> bool:
-    """Return whether a dependency lacks an event that another one has."""
-    positions = {cell.position for cell in cells if cell.position.dependency is not None}
-    links = {(position.service, position.dependency) for position in positions}
-    return len(positions) < len(links) * len({cell.position.fault for cell in cells})
 
 
 def remarks(cells: Sequence[TableCell]) -> list[Remark]:

@@ -27,7 +27,7 @@ spec: {schedule: 0 3 * * MON, windowSeconds: 60, allow: [restartService]}
 """
 
 
-def write_cell(folder: Path, dependency: str, fault: FaultKind) -> None:
+def write_cell(folder: Path, dependency: str | None, fault: FaultKind) -> None:
     document = yaml.safe_load(LATENCY_EXPERIMENT)
     name = f"shop-{fault}"
     document["metadata"] = {"name": name, "annotations": CellPosition("shop", dependency, fault).to_annotations()}
@@ -187,3 +187,9 @@ def test_the_progress_counts_the_cells_and_names_restarts_and_repetitions() -> N
         "Restarting shop, which shop-db-down has left broken",
         "Trying again: shop-db-slow",
     ]
+
+
+async def test_the_plan_says_that_an_instance_is_cut_off(ask: AsyncCliRunner, folder: Path) -> None:
+    write_cell(folder, None, FaultKind.DOWN)
+    plan = (await ask("run", str(folder), "--dry-run")).out
+    assert ("cut off" in plan, "long outage" in plan) == (True, False)

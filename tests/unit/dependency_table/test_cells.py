@@ -213,6 +213,12 @@ def test_an_instance_whose_pages_decide_its_cell_is_not_said_to_have_jobs() -> N
     assert judge_cell(DOWN, recovered(Verdict.PASSED, UNAVAILABLE, RESUMED)).has_unchecked_work
 
 
+def test_an_instance_that_serves_requests_is_not_said_to_have_jobs() -> None:
+    report = recovered(Verdict.PASSED, None, replace(RESUMED, requests=RequestCounts(total=40)))
+    assert not judge_cell(CUT_OFF, report).has_unchecked_work
+    assert judge_cell(DOWN, report).has_unchecked_work
+
+
 def test_neither_survival_nor_recovery_is_claimed_without_evidence() -> None:
     unobserved = judge_cell(DOWN, recovered(Verdict.PASSED, None, observed=None))
     assert (unobserved.outcome, unobserved.verdict) == (CellOutcome.UNKNOWN, Verdict.INCONCLUSIVE)
@@ -371,11 +377,17 @@ def untested(experiment: str, position: CellPosition) -> TableCell:
 def test_the_table_tells_an_experiment_that_has_not_run_from_an_event_that_does_not_apply() -> None:
     cells = [untested("later", CUT_OFF), untested("next", replace(DOWN, fault=FaultKind.FAILOVER))]
     table = text.build_table([*cells, judge_cell(DOWN, BROKEN)])
-    assert table.headers == ["dependency", "long outage", "failover"]
+    assert table.headers == ["dependency", "long outage", "failover", "cut off"]
     assert table.rows == [
-        ["shop → db", "✗ did not recover (10 s), 20 errors", "not run"],
-        ["shop: one instance", "not run", "-"],
+        ["shop → db", "✗ did not recover (10 s), 20 errors", "not run", ""],
+        ["shop: one instance", "", "", "not run"],
     ]
+
+
+def test_an_instance_is_no_long_outage_and_leaves_no_gap() -> None:
+    table = text.build_table([untested("a", CUT_OFF), untested("b", replace(DOWN, fault=FaultKind.SLOW))])
+    assert table.headers == ["dependency", "slow", "cut off"]
+    assert not any("`init`" in note for note in table.notes)
 
 
 @pytest.mark.parametrize("form", ["html", "markdown", "junit"])

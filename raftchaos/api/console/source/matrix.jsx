@@ -18,16 +18,19 @@ const EVENT_LABELS = {
   "new-address": "new address",
   "dns-failure": "DNS fails",
   "start-during-outage": "start during outage",
+  "cut-off": "cut off",
 };
 const EVENTS = Object.keys(EVENT_LABELS);
 
+/** Return the event of a cell. An instance that is cut off has the fault of the long outage, but a column of its own. */
+export const eventOf = ({ dependency, fault }) => (!dependency && fault === "down" ? "cut-off" : fault);
 export const eventLabel = (event) => EVENT_LABELS[event] ?? event.replaceAll("-", " ");
 export const compareEvents = (a, b) => EVENTS.indexOf(a) - EVENTS.indexOf(b);
 
 /** Name a service, or its call to a dependency. */
 export const describePart = ({ service, dependency }) => (dependency ? `${service} → ${dependency}` : service);
 export const describePosition = (position) =>
-  `${describePart(position)}${position.dependency ? "" : ", one instance"}, ${eventLabel(position.fault)}`;
+  `${describePart(position)}${position.dependency ? "" : ", one instance"}, ${eventLabel(eventOf(position))}`;
 
 /** Return the state of a cell. A failure stands until the cell passes, even if the latest run could not tell. */
 function stateOf(cell) {
@@ -77,7 +80,7 @@ export function MatrixResults({ cells }) {
         columns={[
           ["Service", (cell) => cell.position.service],
           ["Dependency", (cell) => cell.position.dependency ?? "one instance"],
-          ["Event", (cell) => eventLabel(cell.position.fault)],
+          ["Event", (cell) => eventLabel(eventOf(cell.position))],
           ["Environment", (cell) => cell.environment ?? "–"],
           ["State", (cell) => <span class={`state ${TONES[stateOf(cell)]}`}>{stateOf(cell)}</span>],
           ["Latest result", (cell) => (cell.latest ? <PastResult result={cell.latest} /> : "–")],

@@ -6,7 +6,7 @@ import { ActionButton, ActionForm, Card, PageTitle, Table, TextWithCode } from "
 import { NumberInput } from "./form.jsx";
 import { camelCaseToWords, formatCount, formatEstimate, formatNames } from "./format.js";
 import { PEER } from "./live.js";
-import { compareEvents, describePart, eventLabel } from "./matrix.jsx";
+import { compareEvents, describePart, eventLabel, eventOf } from "./matrix.jsx";
 import { useHasRole } from "./session.js";
 import { suiteRunAddress } from "./suite-run.jsx";
 
@@ -162,7 +162,7 @@ function PlannedCells({ cells, excluded, onChange }) {
         <div key={dependency}>
           <strong>{dependency ?? "one instance"}:</strong>{" "}
           {linkCells
-            .map((cell) => cell.position.fault)
+            .map((cell) => eventOf(cell.position))
             .sort(compareEvents)
             .map(eventLabel)
             .join(", ")}

@@ -13,7 +13,7 @@ import {
 } from "./components.jsx";
 import { camelCaseToWords, formatCount, formatDate, formatEstimate, formatNumber } from "./format.js";
 import { PEER, useQuery } from "./live.js";
-import { compareEvents, describePart, describePosition, eventLabel } from "./matrix.jsx";
+import { compareEvents, describePart, describePosition, eventLabel, eventOf } from "./matrix.jsx";
 import { useHasRole } from "./session.js";
 
 // The values are `[tone, words]`.
@@ -228,7 +228,7 @@ function Cells({ run }) {
   const statedReason = leadingRefusal(run);
   const cells = plainCells.map((cell, index) => ({ ...cell, ...summary.cells[index] }));
   const rows = [...Map.groupBy(cells, ({ position }) => JSON.stringify([position.service, position.dependency]))];
-  const events = [...new Set(cells.map((cell) => cell.position.fault))].sort(compareEvents);
+  const events = [...new Set(cells.map((cell) => eventOf(cell.position)))].sort(compareEvents);
   const isCurrent = (cell) => progress?.task && !progress.restartedService && progress.experiment === cell.experiment;
   const renderCell = (cell) => (
     <div key={cell.experiment}>
@@ -244,7 +244,7 @@ function Cells({ run }) {
   const eventColumn = (event) => [
     eventLabel(event),
     ([, rowCells]) => {
-      const found = rowCells.filter((cell) => cell.position.fault === event);
+      const found = rowCells.filter((cell) => eventOf(cell.position) === event);
       return found.length ? found.map(renderCell) : "–";
     },
   ];
