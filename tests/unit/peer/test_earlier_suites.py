@@ -9,12 +9,12 @@ from __future__ import annotations
 import json
 from typing import Any
 
-import aiohttp
 import pytest
 
 from raftchaos.cluster.secrets import state_without_secrets
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
+from raftchaos.common.network.http_client import http_session
 from raftchaos.common.records import formats
 from raftchaos.common.records.files import read_record
 from raftchaos.node.joining.residence import read_residence
@@ -63,7 +63,7 @@ async def test_the_api_says_what_that_of_the_release_said(served: ServedPeers, r
     assert check(machine.state) == []
     served.peers[0].machine.restore(machine.snapshot())
     expected = expected_of(release)
-    async with aiohttp.ClientSession(f"http://{served.addresses[0]}", raise_for_status=True) as http:
+    async with http_session(f"http://{served.addresses[0]}", raise_for_status=True) as http:
         for path, earlier_response in expected["responses"].items():
             if kind == BACKUP and path.endswith("/with-secret"):
                 earlier_response["missingSecrets"] = [expected["secret"]["name"]]
