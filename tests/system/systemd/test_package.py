@@ -16,6 +16,7 @@ from raftchaos._version import VERSION
 from raftchaos.cli.signals import SIGNAL_EXIT_BASE
 from raftchaos.common.identity.tokens import new_join_token, parse_join_token
 from tests.support.host.packaged_hosts import hosts_with_package, printed_join_command
+from tests.support.host.simulated_hosts import addresses_of
 from tests.support.host.systemd_host import SystemdHost
 from tests.support.packages import NEXT_VERSION, built_package, next_package, released_deb
 from tests.support.paths import REPOSITORY_ROOT
@@ -267,6 +268,30 @@ def test_the_package_of_0_4_0_is_upgraded_in_place(tmp_path: Path, package: Path
 
         a.run("systemctl stop client", PURGE, f"test ! -e {FLAG}")
         assert_no_trace(a)
+
+
+def test_an_upgrade_from_0_4_0_is_rolled_back_as_the_guide_says(tmp_path: Path, package: Path) -> None:
+    with hosts_with_package(tmp_path, "ab", released_deb(COMMIT_OF_0_4_0)) as (a, b):
+        a.run(INSTALL, "raftchaos cluster create")
+        b.run(INSTALL)
+        join(b, a)
+        a.run("raftchaos fault inject partition --duration 1s --wait --node a --set hosts=10.78.0.99", exit_code=4)
+        (old_task,) = json.loads(a.run("raftchaos task list -o json"))["tasks"]
+        a.run("raftchaos backup cluster.backup --strong")
+        for host in (b, a):
+            host.run(f"apt-get install -y {package}")
+        assert peer_status(a)["version"] == VERSION
+
+        for host in (a, b):
+            host.run("systemctl stop raftchaos", "raftchaos fault revert --all", "mv /var/lib/raftchaos /var/lib/newer")
+            host.run(f"{INSTALL} --allow-downgrades")
+        addresses = f"--raft-listen 0.0.0.0:7481 --advertise {addresses_of('ab')['a']}"
+        a.run(f"raftchaos restore cluster.backup --data-dir /var/lib/raftchaos --name a {addresses}")
+        a.run("systemctl enable --now raftchaos")
+        assert peer_status(a)["version"] == "0.4.0"
+        join(b, a)
+        assert node_names(b) == ["a", "b"]
+        assert old_task["id"] in b.run("raftchaos task list -o json")
 
 
 def test_the_rpm_is_installed_upgraded_and_removed(tmp_path: Path) -> None:
