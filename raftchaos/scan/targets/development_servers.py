@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from pathlib import PurePath
 from typing import Final
@@ -15,7 +16,8 @@ _COMMANDS: Final = (
 
 def find_development_server(server_header: str | None, command_lines: Iterable[Sequence[str]]) -> str | None:
     """Return the name of the server that an HTTP header `Server` or a process reveals, or None."""
-    if server_header is not None and (product := server_header.partition("/")[0]) in _PRODUCTS:
+    # The first product may lack its version (RFC 9110, 10.2.4), as Python's do since 3.15.
+    if server_header is not None and (product := re.split("[/ ]", server_header)[0]) in _PRODUCTS:
         return product
     for arguments in command_lines:
         words = {PurePath(argument).stem for argument in arguments}

@@ -61,6 +61,7 @@ def test_liveness_is_not_taken_for_readiness(paths: list[str], endpoints: list[s
     ("header", "command", "name"),
     [
         ("Werkzeug/3.1.3 Python/3.11.2", "python app.py", "Werkzeug"),
+        ("WSGIServer CPython/3.15.1", "python app.py", "WSGIServer"),
         (None, "node /app/node_modules/.bin/next dev", "next dev"),
         (None, "node /app/node_modules/.bin/next start", None),
         ("gunicorn", "gunicorn shop:app", None),
