@@ -16,7 +16,7 @@ jobs:
           [gate, simulations, timing, scans, system, wheel, operator, console, dashboards, vm, image, upgrade, guides, running-system, mutants, verdicts,
            trixie, grafana, prometheus,
            experiments, metrics, objectives, templates, idle-templates, systemd, weaknesses, repaired-shops, applications, advice, queues,
-           busy-leader, busy-scans,
+           busy-leader, busy-scans, idle-leader, benchmarks,
            rule-mutants, halves, all-shops, all-busy-scans, all-scans, all-advice, all-experiments]
     runs-on: ubuntu-24.04
     timeout-minutes: 120

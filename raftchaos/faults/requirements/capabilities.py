@@ -288,7 +288,7 @@ REQUIREMENTS: Final[dict[str, Requirement]] = {
             "rules that change DNS responses and translate addresses",
             f"{_NFT_REMEDY}, and the kernel module nft_nat",
             _rules_check(sample_rules.address_change),
-            ("address_change",),
+            ("giving a dependency a new address",),
         ),
         Requirement(
             "socketDestroy",

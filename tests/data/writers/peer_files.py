@@ -54,10 +54,10 @@ def write_peer_files(target: Path, scenario: Scenario, *, omitted_files: tuple[s
         shutil.copytree(peer.data, target / "log", ignore=shutil.ignore_patterns(*_EXCLUDED_FILES, *omitted_files))
     (target / "expected.json").write_text(json.dumps(expected, indent=2, sort_keys=True) + "\n")
     shutil.copytree(target / "log", target / "snapshot")
-    asyncio.run(_take_snapshot(target / "snapshot"))
+    asyncio.run(take_snapshot(target / "snapshot"))
 
 
-async def _take_snapshot(data: Path) -> None:
+async def take_snapshot(data: Path) -> None:
     """Take a snapshot, as a peer does when its log has grown."""
     directory = DataDirectory(data)
     identity = directory.identity

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.data.make import take_snapshot
+from tests.data.writers.peer_files import take_snapshot
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
 
 
