@@ -167,7 +167,7 @@ def _login_hint(peers: str) -> str | None:
     """Return how to go on if the command was for a cluster that the user has logged in to, which no new peer helps."""
     try:
         addresses, credentials = select_cluster(peers)
-    except RaftchaosError:
+    except RaftchaosError:  # The error that is being explained matters more.
         return None
     if credentials is None or not (credentials.token or credentials.certificate):
         return None

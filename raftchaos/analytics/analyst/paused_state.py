@@ -13,7 +13,6 @@ import zlib
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from types import MappingProxyType
 
 from raftchaos.analytics.analyst.insight_updater import InsightUpdater
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
@@ -37,7 +36,7 @@ class AnalystState:
     last_reading_at: float | None = None
     counted_ids: set[str] | None
     """The IDs of the engine's incidents that have been counted, or None until an inherited recording is analyzed."""
-    inherited_drops: Mapping[str, int] = MappingProxyType({})
+    inherited_drops: Mapping[str, int]
     """The events that the recording had dropped when the counting began, by reason."""
     anomaly_counts: Counter[tuple[str, str, bool]] = field(default_factory=Counter)
     """The number of incidents for each (type, severity label, whether the anomaly is expected)."""
