@@ -17,7 +17,7 @@ from functools import partial
 from typing import Final
 
 from raftchaos.common import limits
-from raftchaos.common.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.errors import InjectionFailed, Refused
 from raftchaos.common.network.address import format_address
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Host, TargetGone
@@ -163,7 +163,7 @@ class PodRedirector:
         return int(port)
 
     async def start_redirect(self, key: str, target: str, lease_end: float) -> None:
-        """Redirect new connections to the proxy until the lease expires. Raises `InjectionFailed`."""
+        """Redirect new connections to the proxy until the lease expires. Raises `RaftchaosError`."""
         pod_port = self._host.pod_ports[target]
         rule = self._rules[key, target]
         assert pod_port.proxy_port is not None
@@ -177,6 +177,8 @@ class PodRedirector:
             proxy_port=pod_port.proxy_port,
         )
         (problem,) = await run_blocking(install_rules, [(pod_port.netns, script)], self._host.inherited_fds)
+        if isinstance(problem, NamespaceGoneError):
+            raise problem
         if problem is not None:
             raise InjectionFailed(f"the connections of {target} cannot be intercepted: {problem}")
         rule.renewed_until = lease_end - nftables.LEASE_GRACE_SECONDS  # The next renewal adds the grace.
@@ -253,8 +255,6 @@ def _listen_in_pod(netns: NetNamespace) -> socket.socket:
     """
     try:
         return network_netns.call_in(netns, _create_transparent_listener)
-    except NamespaceGoneError as error:
-        raise NotFound(str(error)) from None
     except (CommandError, OSError) as error:
         raise InjectionFailed(f"cannot open a listening socket in the pod: {error}") from None
 

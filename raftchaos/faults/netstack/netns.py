@@ -24,6 +24,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from raftchaos.common.errors import TargetNoLongerExists
 from raftchaos.common.subprocesses import spawn
 
 NAMED_NAMESPACES_DIR: Final = "/run/netns"
@@ -77,8 +78,8 @@ class CommandError(Exception):
         return bool(self._output) and not any(os.strerror(number) in self._output for number in _CIRCUMSTANTIAL_ERRORS)
 
 
-class NamespaceGoneError(Exception):
-    """The network namespace no longer exists."""
+class NamespaceGoneError(TargetNoLongerExists):
+    """The network namespace no longer exists. If this ends an injection, the run may move to a replacement."""
 
 
 @dataclass(frozen=True, slots=True)

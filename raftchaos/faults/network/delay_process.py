@@ -12,12 +12,12 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
-from raftchaos.common.errors import InjectionFailed, NotFound
+from raftchaos.common.errors import InjectionFailed
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.machine.process_tree import TOKEN_VARIABLE
 from raftchaos.faults.netstack import netns, tun
-from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError, NetNamespace
+from raftchaos.faults.netstack.netns import CommandError, NetNamespace
 from raftchaos.faults.network import delay_worker
 from raftchaos.faults.network.delay_worker import Impairments
 from raftchaos.faults.rules.ruleset import TABLE_PREFIX
@@ -49,8 +49,6 @@ class DelayProcess:
         self._launch = asyncio.ensure_future(run_blocking(self._spawn, namespace, interface, next_classes, impairments))
         try:
             await asyncio.shield(self._launch)
-        except NamespaceGoneError as error:
-            raise NotFound(str(error)) from None
         except (OSError, CommandError) as error:
             raise InjectionFailed(f"cannot attach a TUN device to the interface {interface}: {error}") from None
         while self._heard_at is None:

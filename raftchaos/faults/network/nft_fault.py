@@ -21,7 +21,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple
 
-from raftchaos.common.errors import InjectionFailed, NotFound, Refused, RevertFailed, TargetNoLongerExists
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused, RevertFailed
 from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system.threads import Batcher, run_blocking
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone, check_discovered_target
@@ -228,8 +228,6 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         """Run a blocking function in the injection's namespace. Raises `TargetNoLongerExists` or `InjectionFailed`."""
         try:
             return await run_blocking(netns.call_in, injection.location.namespace, function)
-        except NamespaceGoneError as error:
-            raise TargetNoLongerExists(str(error)) from None
         except CommandError as error:
             raise InjectionFailed(f"the network namespace cannot be inspected: {error}") from None
 
@@ -521,8 +519,6 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
     async def _translate_errors(operation: Awaitable[object]) -> None:
         try:
             await operation
-        except NamespaceGoneError as error:
-            raise TargetNoLongerExists(str(error)) from None
         except CommandError as error:
             raise InjectionFailed(f"nftables rejected the rules: {error}") from None
 

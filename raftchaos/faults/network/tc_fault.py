@@ -12,7 +12,7 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from dataclasses import replace
 
-from raftchaos.common.errors import InjectionFailed, NotFound, Refused, TargetNoLongerExists
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused
 from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system.threads import run_blocking
 from raftchaos.faults.base import EndedInjections, Host
@@ -120,8 +120,6 @@ class TcFault[P: NetworkParameters](NftFault[P]):
                 raise NotFound(f"the interface {interface} no longer exists or was renamed")
             await run_blocking(self.install_classes, injection.location.namespace, interface, parameters)
             injection.uses_qdisc = True
-        except NamespaceGoneError as error:
-            raise TargetNoLongerExists(str(error)) from None
         except ForeignQdiscError as error:
             raise _foreign_qdisc_refusal(interface, error) from None
         except CommandError as error:
@@ -163,7 +161,7 @@ class TcFault[P: NetworkParameters](NftFault[P]):
             tc.read_classes(namespace, interface, self._handle)
         except ForeignQdiscError as error:
             raise _foreign_qdisc_refusal(interface, error) from None
-        except (CommandError, NamespaceGoneError) as error:
+        except CommandError as error:
             raise Refused(f"the interface {interface} cannot be inspected: {error}") from None
 
 

@@ -262,5 +262,5 @@ class SharedRedirect:
     def _explain_failure(self) -> Iterator[None]:
         try:
             yield
-        except (CommandError, NamespaceGoneError, OSError) as error:
+        except (CommandError, OSError) as error:
             raise InjectionFailed(f"the calls of {self.plan.client_label} cannot be intercepted: {error}") from None

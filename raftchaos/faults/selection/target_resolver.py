@@ -86,15 +86,15 @@ def _resolve_pod_namespace(pod: Pod) -> NetNamespace:
 
 
 def list_interfaces(namespace: NetNamespace) -> list[str]:
-    """Return the sorted interface names of a namespace. Raises `Refused` if they cannot be read."""
+    """Return the sorted interface names of a namespace. Raises `NamespaceGoneError` or `Refused`."""
     return sorted(interface_indexes(namespace))
 
 
 def interface_indexes(namespace: NetNamespace) -> dict[str, int]:
-    """Return the interface indexes of a namespace by name. Raises `Refused` if they cannot be read."""
+    """Return the interface indexes of a namespace by name. Raises `NamespaceGoneError` or `Refused`."""
     try:
         return {name: index for index, name in netns.call_in(namespace, socket.if_nameindex)}
-    except (CommandError, NamespaceGoneError) as error:
+    except CommandError as error:
         raise Refused(f"the network namespace {namespace.path} cannot be inspected: {error}") from None
 
 
@@ -213,6 +213,6 @@ def namespace_labels(namespace: NetNamespace) -> list[str]:
 def _run_ip(namespace: NetNamespace, *arguments: str) -> list[dict[str, Any]]:
     try:
         entries = json.loads(netns.run(namespace, ["ip", "-j", *arguments]) or "[]")
-    except (CommandError, NamespaceGoneError, ValueError) as error:
+    except (CommandError, ValueError) as error:
         raise Refused(f"the network namespace {namespace.path} cannot be inspected: {error}") from None
     return [entry for entry in entries if isinstance(entry, dict)]
