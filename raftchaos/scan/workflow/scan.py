@@ -218,6 +218,7 @@ class Scan:
         if self._startup.api is not None:
             trace_session = self._startup.api.watch(trace_session, environment.databases)
         trace_session = SqliteSession(trace_session, environment.sqlite_databases, lambda: bool(session.end_error))
+        environment.sqlite_databases.background_calls = lambda: self._knowledge.background.keys
         service = await self._startup.start(flows)
         requests = self._needed_requests(service)
         service = dataclasses.replace(

@@ -24,6 +24,7 @@ from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.databases.reader import LockFailed
 from raftchaos.scan.databases.sqlite.faults import Method, ReactionToBusy, TransactionFault
 from raftchaos.scan.databases.sqlite.reading import SqliteReader, Tables
+from raftchaos.scan.databases.sqlite.writers import WritingThreads
 from raftchaos.scan.databases.sqlite.writes import blank_call, writes_between
 from raftchaos.scan.model.rows import UnreadReason
 from raftchaos.scan.model.sqlite import COMMIT, EMPTY_TRANSACTION, UNKNOWN_WRITE
@@ -57,9 +58,12 @@ class SqliteDatabase:
 
     Args:
         has_lease: Returns whether faults may still act.
+        is_background: Returns whether the idle service makes the write with some name.
     """
 
-    def __init__(self, name: str, path: str, calls: CallLog, has_lease: Callable[[], bool]) -> None:
+    def __init__(
+        self, name: str, path: str, calls: CallLog, has_lease: Callable[[], bool], is_background: Callable[[str], bool]
+    ) -> None:
         self.name = name
         self.path = path
         self.faults: list[TransactionFault] = []
@@ -77,6 +81,7 @@ class SqliteDatabase:
         self._locking_threads: dict[int, int] = {}
         """The thread of each process that was last allowed to ask for the write lock."""
         self._writing_process: int | None = None
+        self._writers = WritingThreads(is_background)
         self._latest_writes: dict[str, Call] = {}
         self._reactions: dict[Hashable, ReactionToBusy] = {}
         """The known reaction of each transaction to "busy", by `TransactionFault.transaction`."""
@@ -182,11 +187,15 @@ class SqliteDatabase:
     def _start_due_hold(self, holds: Sequence[TransactionFault], event: SqliteEvent) -> TransactionFault | None:
         """Let the first hold that is due take the transaction which asks for the lock, and return that hold."""
         for hold in holds:
-            if hold.is_due:
+            if self._takes(hold, event):
                 hold.method = hold.choose_hold(self._reactions.get(hold.transaction))
                 hold.target = event
                 return hold
         return None
+
+    def _takes(self, fault: TransactionFault, event: SqliteEvent) -> bool:
+        """Return whether a fault is to choose the transaction of a step."""
+        return fault.is_due and not self._writers.is_bystander(event.thread, fault.selector)
 
     def _note_reaction(self, hold: TransactionFault, reaction: ReactionToBusy) -> None:
         """Remember how the transaction of a hold reacts to "busy". A known `WAITS` is never replaced."""
@@ -197,7 +206,7 @@ class SqliteDatabase:
         for fault in self.faults:
             if fault.method is Method.KEEP_LOCK and self._is_target(fault, event.process):
                 return fault
-        failure = next((fault for fault in self.faults if not fault.is_hold and fault.is_due), None)
+        failure = next((fault for fault in self.faults if not fault.is_hold and self._takes(fault, event)), None)
         if failure is not None:
             failure.method = Method.DISK_FULL
             failure.target = event
@@ -291,10 +300,7 @@ class SqliteDatabase:
             self._latest_writes.update((write.name, write) for write in writes)
 
         names = {write.name for write in writes}
-        for fault in self.faults:
-            fault.note_transaction(names)
-            if not fault.is_hold and fault.calls and not fault.reverted.is_set():
-                self._check_target(fault, names, thread)
+        self._note_transaction(thread, names)
         for hold in holds:
             self._end_hold(hold, names, event)
         if effective_holds := [hold for hold in holds if hold.calls]:
@@ -305,6 +311,16 @@ class SqliteDatabase:
             empty = blank_call(EMPTY_TRANSACTION, CallKind.CONTROL)
             empty = replace(empty, proxy=self.name, started_at=event.at, ended_at=event.at)
             self._calls.add([empty, self._commit(event)])
+
+    def _note_transaction(self, thread: int | None, names: set[str]) -> None:
+        """Tell the faults that a thread has ended a transaction, whose writes have these names."""
+        if thread is not None:
+            self._writers.note_transaction(thread, names)
+        for fault in self.faults:
+            if not self._writers.is_bystander(thread, fault.selector):
+                fault.note_transaction(names)
+            if not fault.is_hold and fault.calls and not fault.reverted.is_set():
+                self._check_target(fault, names, thread)
 
     def _commit(self, event: SqliteEvent) -> Call:
         return replace(blank_call(COMMIT, CallKind.COMMIT), proxy=self.name, started_at=event.at, ended_at=event.at)

@@ -1,8 +1,9 @@
 """The state of a fault that is meant for one transaction of a request.
 
 A transaction has a name only once it is committed, which is too late for a fault. So the fault waits for the
-transactions that usually precede its own, and takes the next one. A writer in the background may slip in between. The
-fault is therefore *withdrawn* if the rows then show that it has met another transaction, and the trial does not count.
+transactions that usually precede its own, and takes the next one. It passes over the threads that only write in the
+background, but another writer may still slip in between. The fault is therefore *withdrawn* if the rows then show that
+it has met another transaction, and the trial does not count.
 """
 
 from __future__ import annotations

@@ -16,6 +16,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
 from raftchaos.proxy.results.calls import Call, CallKind, CallProtocol, ProxyClient
 from raftchaos.scan.databases.sqlite.faults import TransactionFault
+from raftchaos.scan.model.profiles import CallKey
 from raftchaos.scan.model.sqlite import HOLD_FAULT, selector_of_transaction
 from raftchaos.scan.model.trace import Trace, TrialFault
 from raftchaos.scan.proxies.session import ScanEnded, ScanSession
@@ -92,6 +93,8 @@ class SqliteDatabases:
         self.is_following = False
         """Whether transactions are followed. Before the service listens, they are only its migrations."""
         self.has_lease: Callable[[], bool] = lambda: False
+        self.background_calls: Callable[[], Collection[CallKey]] = lambda: ()
+        """Returns the calls that the service is known to make while it is idle."""
         self.calls = _CallLog()
         self.current: dict[str, SqliteDatabase] = {}
         """The databases whose transactions are in the trace, by name.
@@ -123,7 +126,10 @@ class SqliteDatabases:
                 return None
             from raftchaos.scan.databases.sqlite.database import SqliteDatabase  # See `can_read_sqlite`.
 
-            self._databases[path] = SqliteDatabase(self._name_of(path), path, self.calls, lambda: self.has_lease())
+            name = self._name_of(path)
+            self._databases[path] = SqliteDatabase(
+                name, path, self.calls, lambda: self.has_lease(), lambda write: (name, write) in self.background_calls()
+            )
         database = self._databases[path]
         error_number = await database.handle(event)
         if _COVERAGE_TABLE in (database.tables or ()):
