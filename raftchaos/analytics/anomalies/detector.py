@@ -242,7 +242,9 @@ class Detector:
         highs = np.maximum.accumulate(np.r_[self._high, values])
         self._low = float(lows[-1])
         self._high = float(highs[-1])
-        overshoots = np.maximum(values - highs[:-1], lows[:-1] - values)
+        above = values - highs[:-1]
+        below = lows[:-1] - values
+        overshoots = np.maximum(above, below)
         return np.asarray(np.where(np.isfinite(overshoots), np.maximum(overshoots, 0.0), 0.0))
 
     def _score(self, surprise: float, deviation: float) -> float:

@@ -209,5 +209,7 @@ def _median(rows: Floats) -> Floats:
     ordered = np.sort(rows, axis=1)
     counts = np.isfinite(ordered).sum(axis=1)
     indices = np.arange(len(ordered))
-    medians: Floats = (ordered[indices, (counts - 1) // 2] + ordered[indices, counts // 2]) / 2
+    lower = ordered[indices, (counts - 1) // 2]
+    upper = ordered[indices, counts // 2]
+    medians: Floats = (lower + upper) / 2
     return medians

@@ -88,7 +88,10 @@ def sliding_surprises(values: Floats, first: int, history_size: int) -> Floats:
 
 def _tail_sizes(counts: int | Indices) -> Indices:
     """Return the size of the tail for each size of a history."""
-    return np.asarray(np.maximum(np.ceil(counts * TAIL_FRACTION), MIN_TAIL_SIZE), np.intp)
+    exact_sizes = counts * TAIL_FRACTION
+    whole_sizes = np.ceil(exact_sizes)
+    sizes = np.maximum(whole_sizes, MIN_TAIL_SIZE)
+    return np.asarray(sizes, np.intp)
 
 
 def _return_period(count: Any, at_least_count: Any) -> Any:

@@ -139,11 +139,12 @@ class AggregatedModel:
             location += self.growth.line(hours)
         trend_deviation = self.growth.deviation_at(hours) if self.growth else self._deviation_after_a_day(hours)
         predicted = slice(gap, gap + horizon)
+        measured_steps = np.minimum(steps[predicted], len(self.deviations) - 1)
         return Prediction(
             times=series.end + series.step * np.arange(horizon, dtype=np.float64),
             step=series.step,
             location=location[predicted],
-            deviation=self.deviations[np.minimum(steps[predicted], len(self.deviations) - 1)],
+            deviation=self.deviations[measured_steps],
             log_scale=False,
             degrees_of_freedom=series.reading_count,
             calibration=self.calibration,
@@ -282,11 +283,16 @@ def _select_weights(arima: Arima, levels: Sequence[_Level], futures: Floats, hou
     def errors(weights: _Weights) -> Floats:
         return np.asarray(futures - [weights.forecast(level, hours) for level in levels])
 
+    def weighted_error(weights: _Weights) -> float:
+        """The candidates differ in the first steps, so those count most."""
+        lead_times = hours + hours[1]
+        weighted = np.abs(errors(weights)) / lead_times
+        return float(np.nanmean(weighted))
+
     persistence = 1.0 if arima.order.d else max(0.0, float(arima.ar.sum()))
     yesterday = 0.0 if arima.order.d else _YESTERDAY_WEIGHT
     candidates = [_Weights(persistence, yesterday, fade_hours) for fade_hours in _FADE_HOURS]
-    # The candidates differ in the first steps, so those count most.
-    best = min(candidates, key=lambda weights: np.nanmean(np.abs(errors(weights)) / (hours + hours[1])))
+    best = min(candidates, key=weighted_error)
     return best, errors(best)
 
 

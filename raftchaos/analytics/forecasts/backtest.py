@@ -72,7 +72,8 @@ def backtest(
         positions = begin + np.flatnonzero(np.isfinite(known[begin:end]))
         if arima.sigma == 0 or len(positions) <= _WARM_UP_READINGS:
             continue
-        origins = all_origins[(all_origins >= max(period, positions[_WARM_UP_READINGS])) & (all_origins < end)]
+        first_origin = max(period, positions[_WARM_UP_READINGS])
+        origins = all_origins[(all_origins >= first_origin) & (all_origins < end)]
         predicted, deviation = arima.predict_from(known[begin:end], origins - begin, horizon)
         indices = origins[:, None] + np.arange(horizon)
         targets.append(np.minimum(indices, end - 1))

@@ -66,7 +66,8 @@ def high_water_marks(readings: Floats, limit: float, capacity: float) -> Floats:
             return _marks_of_routine(levels, falls, capacity)
         elif not _is_sudden(falls[0], levels):
             trough = falls[0].trough
-            levels = np.append(np.minimum(levels[:trough], levels[trough]), levels[trough:])
+            before_trough = np.minimum(levels[:trough], levels[trough])
+            levels = np.append(before_trough, levels[trough:])
         elif _is_early_reset(falls[0], levels, limit, negligible):
             return marks
         else:

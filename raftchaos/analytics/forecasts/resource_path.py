@@ -52,7 +52,8 @@ class Depletion(NamedTuple):
         earliest, expected, latest = self.time_left
         # The logarithm of the time is taken to be normal on each side, which gives the 95 % range.
         spreads = np.array([latest, latest, expected, earliest, earliest]) / expected
-        durations = expected * spreads ** np.abs(_Z_SCORES / _Z_SCORES[MEDIAN + 1])
+        exponents = np.abs(_Z_SCORES / _Z_SCORES[MEDIAN + 1])
+        durations = expected * spreads**exponents
         if not seasons.cycles:
             return Projection(self, np.full(len(durations), self.room), self.room / durations, None)
 

@@ -45,7 +45,9 @@ def row_quantiles(counts: CountMatrix, values: Floats, q: float) -> Floats:
     """
     total = counts.sum(axis=1)
     reaches_quantile = np.cumsum(counts, axis=1) >= np.maximum(total * q, 1e-12)[:, None]
-    return np.where(total > 0, values[np.argmax(reaches_quantile, axis=1)], np.nan)
+    buckets = np.argmax(reaches_quantile, axis=1)
+    quantiles = values[buckets]
+    return np.where(total > 0, quantiles, np.nan)
 
 
 def percentile_interval(differences: Floats) -> tuple[float, float] | None:

@@ -160,7 +160,9 @@ def _fit_interrupted_series(
 
 def _prais_winsten(rows: np.ndarray, rho: float) -> np.ndarray:
     """Subtract ρ times the previous row from each row, which makes AR(1) errors independent (Prais & Winsten 1954)."""
-    return np.vstack([rows[:1] * math.sqrt(1 - rho * rho), rows[1:] - rho * rows[:-1]])
+    first_row = rows[:1] * math.sqrt(1 - rho * rho)
+    later_rows = rows[1:] - rho * rows[:-1]
+    return np.vstack([first_row, later_rows])
 
 
 def _as_possible_change_of_share(estimate: Estimate) -> Estimate:
