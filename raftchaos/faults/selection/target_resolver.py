@@ -46,7 +46,8 @@ def resolve_namespace(selection: Namespace | None) -> NetNamespace:
             netns.named_namespace(selection.name) if selection.name is not None else netns.namespace_of_process(pid)
         )
     except NamespaceGoneError as error:
-        raise NotFound(str(error), hint="run `ip netns list` to see the named namespaces, or give a pid") from None
+        hint = "run `ip netns list` to see the named namespaces, or give a pid"
+        raise NamespaceGoneError(str(error), hint=hint) from None
     except PermissionError:
         raise Refused(
             f"cannot inspect the network namespace of process {pid}: this peer lacks the capability CAP_SYS_PTRACE",
