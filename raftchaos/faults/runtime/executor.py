@@ -58,7 +58,7 @@ from raftchaos.faults.runtime.injection import (
     run_kind,
     total_effects,
 )
-from raftchaos.faults.runtime.interface import InjectionTimedOut, RevertResult
+from raftchaos.faults.runtime.interface import RevertResult
 from raftchaos.faults.runtime.monitor import FaultMonitor, wait_for_recovery
 from raftchaos.faults.runtime.pod_watcher import PodWatcher
 from raftchaos.faults.runtime.pulse import beats
@@ -320,7 +320,7 @@ class FaultExecutor:
                 await self._journal.record_open(run, run_kind(injections), build_undo_plan(injections))
                 lease_end = permit()  # Check again, because the write may have been slow.
                 self._check_may_inject(epoch)
-                problem = await self._inject(
+                failure = await self._inject(
                     [injection for injection in injections if injection.first_beat.delay == 0], lease_end, permit
                 )
         except Refused:
@@ -328,11 +328,9 @@ class FaultExecutor:
                 with contextlib.suppress(RaftchaosError):  # The journal retries the write later.
                     await self._journal.mark_done(run, ())
             raise
-        if problem:
+        if failure is not None:
             await self.revert(run)
-            if problem == early_end_reasons.NOT_ACTIVE_IN_TIME:
-                raise InjectionTimedOut(problem)
-            raise InjectionFailed(problem)
+            raise failure
         if any(injection.needs_draining for injection in injections):
             self._undrained_runs.add(run)
         self._monitor.begin(run, step, injections, step.pods_on(self._node))
@@ -407,8 +405,8 @@ class FaultExecutor:
 
     async def _inject(
         self, injections: Sequence[Injection], lease_end: float, permit: Callable[[], float]
-    ) -> str | None:
-        """Inject within a limit that follows the host's speed. Returns a description of the failure, or None."""
+    ) -> RaftchaosError | None:
+        """Inject within a limit that follows the host's speed. Returns the failure, or None."""
         time_factor = min(max(1.0, self._slowdown() / _TOLERATED_SLOWDOWN), _MAX_TIME_FACTOR)
         wait_for_limit = partial(self._sleep_within_lease, time_factor * limits.INJECT_TIMEOUT, lease_end)
         return await inject_all(injections, lease_end, permit, wait_for_limit, time_factor)
@@ -482,7 +480,8 @@ class FaultExecutor:
             async with self._journal.locked():
                 if run not in self.unfinished_runs() or not self.ready:
                     return None
-                return await self._inject([injection], permit(), permit)
+                failure = await self._inject([injection], permit(), permit)
+                return None if failure is None else failure.message
         except Refused:
             return None
 

@@ -16,7 +16,7 @@ from subprocess import TimeoutExpired
 from typing import Any, Final
 
 from raftchaos.common import limits
-from raftchaos.common.errors import InjectionFailed, RaftchaosError, Refused, RevertFailed
+from raftchaos.common.errors import InjectionFailed, RaftchaosError, Refused, RevertFailed, TargetNoLongerExists
 from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.common.text import format_names, join_names
 from raftchaos.faults.base import CURRENT_PERMISSION_CHECK, Fault, PermissionCheck, undo_parameters
@@ -25,6 +25,7 @@ from raftchaos.faults.netstack.netns import COMMAND_LIMIT, CommandLimit
 from raftchaos.faults.results import counters
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
+from raftchaos.faults.runtime.interface import InjectionTimedOut
 from raftchaos.faults.runtime.pulse import IMMEDIATE_BEAT, Beat
 from raftchaos.faults.spec.catalog_text import explain_no_effect
 from raftchaos.faults.spec.registry import FAULTS
@@ -205,12 +206,13 @@ async def inject_all(
     permit: Callable[[], float],
     wait_for_limit: Callable[[], Awaitable[None]],
     time_factor: float,
-) -> str | None:
-    """Inject the faults, and return a description of the failure, or None if all are active.
+) -> RaftchaosError | None:
+    """Inject the faults, and return the failure, or None if all are active.
 
     The injections are cancelled when `wait_for_limit` returns or as soon as `permit` raises `Refused`, so an emergency
-    stop does not wait for a fault that hangs. The result is `NOT_ACTIVE_IN_TIME` after the limit, and also if the only
-    problem is that a program, such as `nft`, has exceeded its own shorter one, which `time_factor` multiplies.
+    stop does not wait for a fault that hangs. The result is `InjectionTimedOut` after the limit, and also if the only
+    problem is that a program, such as `nft`, has exceeded its own shorter one, which `time_factor` multiplies. It is
+    `TargetNoLongerExists` if the only problem is that targets have ended.
     """
     cancelling = threading.Event()
     with COMMAND_LIMIT.set(CommandLimit(time_factor, cancelling.is_set)):
@@ -219,14 +221,9 @@ async def inject_all(
     futures: list[asyncio.Future[Any]] = [all_injected, refusal_task, asyncio.ensure_future(wait_for_limit())]
     try:
         await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
-        if not all_injected.done():
-            return refusal_task.result() if refusal_task.done() else NOT_ACTIVE_IN_TIME
-        problem = describe_failures(injections, all_injected.result())
-        errors = [error for error in all_injected.result() if error is not None]
-        if errors and all(map(_is_from_slow_program, errors)) and run_kind(injections) != "oneShot":
-            log.warning("a program was too slow: %s", problem)
-            return NOT_ACTIVE_IN_TIME
-        return problem
+        if all_injected.done():
+            return _combined_failure(injections, all_injected.result())
+        return InjectionFailed(refusal_task.result()) if refusal_task.done() else InjectionTimedOut(NOT_ACTIVE_IN_TIME)
     finally:
         if not all_injected.done():
             cancelling.set()
@@ -249,6 +246,21 @@ async def inject_in_order(injections: Sequence[Injection], lease_end: float) -> 
         if any(error is not None for error in results):
             break
     return [errors.get(id(injection)) for injection in injections]
+
+
+def _combined_failure(
+    injections: Sequence[Injection], results: Sequence[BaseException | None]
+) -> RaftchaosError | None:
+    problem = describe_failures(injections, results)
+    if problem is None:
+        return None
+    errors = [error for error in results if error is not None]
+    if all(map(_is_from_slow_program, errors)) and run_kind(injections) != "oneShot":
+        log.warning("a program was too slow: %s", problem)
+        return InjectionTimedOut(NOT_ACTIVE_IN_TIME)
+    if all(isinstance(error, TargetNoLongerExists) for error in errors):
+        return TargetNoLongerExists(problem)
+    return InjectionFailed(problem)
 
 
 def _is_from_slow_program(error: BaseException) -> bool:

@@ -91,6 +91,7 @@ class RunExecutor(Protocol):
         Raises:
             Refused: If `permit` raised it, in which case nothing was injected.
             InjectionTimedOut: If the injection took too long. The caller must call `revert`.
+            TargetNoLongerExists: If a target has ended since it was chosen. The caller must call `revert`.
             RaftchaosError: On any other failure. A fault may then be active, so the caller must call `revert`.
         """
         ...
