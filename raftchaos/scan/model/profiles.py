@@ -448,14 +448,30 @@ def has_enough_samples(traits: RequestTraits, samples: Sequence[Sample], idle_ke
 
 
 def needs_another_send(traits: RequestTraits, samples: Sequence[Sample], background: Background) -> bool:
-    """Return whether further sends could show that a call is the request's own, although it is background traffic too.
-
-    That happens when other clients send the same request. Each send that contains the call makes a coincidence less
-    likely, so a slower request or more traffic takes more sends. None are asked for if `MAX_SENDS_AMONG_TRAFFIC` sends
-    would not suffice.
-    """
+    """Return whether further sends could show whether a call of the background traffic is the request's own, too."""
     if traits.is_batch_job or not samples[-1].outcome.is_good or len(samples) >= MAX_SENDS_AMONG_TRAFFIC:
         return False
+    return _may_prove_own_call(samples, background) or _may_refute_own_call(traits, samples, background)
+
+
+def _may_refute_own_call(traits: RequestTraits, samples: Sequence[Sample], background: Background) -> bool:
+    """Return whether the warm sends have all met a poller, although one of them would fit between two of its calls."""
+    warm_samples = samples[-WARM_SENDS:]
+    doubtful = set.intersection(*(set(map(call_key, calls_in_flight(sample))) for sample in warm_samples))
+    doubtful &= background.keys - background.control_keys
+    if doubtful:
+        doubtful -= {call.key for call in learn_profile(traits, samples, background).calls}
+    quickest_seconds = min(sample.responded_at - sample.sent_at for sample in warm_samples)
+    idle_counts = Counter(map(call_key, background.calls))
+    return any(quickest_seconds < background.seconds / idle_counts[key] for key in doubtful)
+
+
+def _may_prove_own_call(samples: Sequence[Sample], background: Background) -> bool:
+    """Return whether `MAX_SENDS_AMONG_TRAFFIC` sends could attribute a background call to the request.
+
+    That happens when other clients send the same request. Each send that contains the call makes a coincidence less
+    likely, so a slower request or more traffic takes more sends.
+    """
     return any(
         coincidence ** (MAX_SENDS_AMONG_TRAFFIC / len(samples)) < _MAX_COINCIDENCE <= coincidence
         for coincidence in _coincidence_by_content(samples, background).values()

@@ -109,11 +109,21 @@ def test_a_slower_request_among_other_clients_is_sent_until_chance_cannot_explai
     assert counts(learn_profile(CART, [send] * 5, traffic)) == {"SELECT carts": 1}
 
 
+def test_a_request_that_has_met_a_poller_in_its_last_sends_is_sent_until_one_does_not():
+    traffic = Background((QUERY,) * 5)
+    with_poller = replace(sample([QUERY]), responded_at=0.15, watched_until=0.2)
+    alone = replace(with_poller, calls=())
+    assert needs_another_send(CART, [with_poller] * 4, traffic)
+    assert needs_another_send(CART, [alone] + [with_poller] * 3, traffic)
+    assert not needs_another_send(CART, [with_poller] * 4 + [alone], traffic)
+    assert not needs_another_send(CART, [with_poller] * 16, traffic)
+
+
 def test_no_further_send_is_needed_if_it_would_decide_nothing():
     traffic = Background((QUERY,) * 5)
     send = replace(sample([QUERY]), responded_at=0.05, watched_until=0.2)
     assert not needs_another_send(CART, [send] * 4, Background())
-    assert not needs_another_send(CART, [replace(send, responded_at=0.15)] * 4, traffic)
+    assert not needs_another_send(CART, [replace(send, responded_at=0.2)] * 4, traffic)
     assert not needs_another_send(CART, [send] * 3 + [replace(send, calls=())], traffic)
     assert not needs_another_send(CART, [send] * 3 + [replace(send, outcome=bad())], traffic)
     assert not needs_another_send(traits("import.py"), [send] * 4, traffic)
