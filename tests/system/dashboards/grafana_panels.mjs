@@ -37,7 +37,7 @@ function importResultTransformer() {
 }
 
 /** Returns a panel's time range in milliseconds, evaluated step by step, and as the one expression of Grafana 12.4. */
-function timeRanges({ timeFrom, timeShift }, start, end) {
+function timeRanges({ timeFrom, timeShift = "0m" }, start, end) {
   if (!timeFrom) return { stepwise: [1000 * start, 1000 * end], joined: [1000 * start, 1000 * end] };
   const { dateMath, rangeUtil } = grafana;
   const relative = rangeUtil.describeTextRange(timeFrom);
