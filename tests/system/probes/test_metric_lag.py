@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, NamedTuple
+from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import pytest
@@ -113,7 +114,9 @@ class Service:
             try:
                 urlopen(f"http://127.0.0.1:{self.proxy_port}/dependency", timeout=10).close()
                 self.is_failing = time.monotonic() < failing_until
-            except OSError:
+            except OSError as error:
+                if isinstance(error, HTTPError):
+                    error.close()
                 self.is_failing = not self.case.has_fallback
                 failing_until = time.monotonic() + self.case.recovery_seconds
             result = "error" if self.is_failing else "ok"
