@@ -201,7 +201,7 @@ def test_a_killed_peer_leaves_no_fault(cart: RunningCart, pods: PodCluster, shop
 
     instances = cart.wait_for(Answer.is_healthy)
     task = cart.read(f"fault inject {fault} --set service=cart --set dependency=cache --duration 5m")["id"]
-    assert rules()
+    wait_until(rules, 60, "the fault is active", 0.5)
     os.kill(pods.node_peer_pid(), signal.SIGKILL)  # Its container ends, with the reaper.
     cart.shell(f"raftchaos task cancel {task}; raftchaos task watch {task}; true")
     assert cart.wait_for(Answer.is_healthy) == instances
