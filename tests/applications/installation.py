@@ -25,7 +25,8 @@ CACHE_BYTECODE = {"PYTHONDONTWRITEBYTECODE": ""}
 """The variables for a large Python application. It is installed uncompiled, and must not be compiled at every start."""
 
 PYTHON_3_12 = "3.12.15"
-"""The version for applications that do not run on the oldest Python that raftchaos supports."""
+PYTHON_3_14 = "3.14.8"
+"""The versions for applications and libraries that do not run on the Python of raftchaos yet."""
 
 SERVER_PACKAGES = {
     "kubernetes": (

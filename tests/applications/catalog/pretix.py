@@ -9,7 +9,7 @@ import shlex
 from tests.applications.application import RACE_CHECKS, RETRY_CHECKS, Deployment, FlowApplication, KnownWeakness
 from tests.applications.client import PASSWORD
 from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL, REDIS, SMTP, fill_database
-from tests.applications.installation import CACHE_BYTECODE, install_from_pypi
+from tests.applications.installation import CACHE_BYTECODE, PYTHON_3_14, install_from_pypi
 from tests.applications.processes import ServerCommand
 
 _PAYMENT_FILES = ("pretix/api/views/order.py", "pretix/base/models/orders.py", "pretix/base/models/base.py")
@@ -82,7 +82,7 @@ def _configure(deployment: Deployment) -> ServerCommand:
 APPLICATION = FlowApplication(
     name="pretix",
     dependencies=(POSTGRESQL, REDIS, SMTP),
-    install=functools.partial(install_from_pypi, "pretix"),
+    install=functools.partial(install_from_pypi, "pretix", PYTHON_3_14),
     configure=_configure,
     flows=("pretix_payment",),
     # Its other weaknesses belong to later rounds, which a busy machine does not reach within the time limit.

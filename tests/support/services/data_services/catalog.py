@@ -21,7 +21,13 @@ from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.advice.catalog import CATALOG
 from raftchaos.scan.results.scan_result import Problem
-from tests.applications.installation import generate_prisma_client, install_from_npm, install_from_pypi, install_server
+from tests.applications.installation import (
+    PYTHON_3_14,
+    generate_prisma_client,
+    install_from_npm,
+    install_from_pypi,
+    install_server,
+)
 from tests.support.requirements import find_program
 from tests.support.services.real_servers import mariadb, mongodb
 from tests.support.services.sample_shops.catalog import PAYMENTS, POSTGRESQL, REDIS
@@ -132,7 +138,7 @@ class DataService:
                 variables.append(f"PRISMA_CLIENT={generate_prisma_client(schema, packages)}")
             return [*variables, "node", str(program)]
         if self.runtime == "python":
-            return [str(install_from_pypi("data-services") / "python"), str(program)]
+            return [str(install_from_pypi("data-services", PYTHON_3_14) / "python"), str(program)]  # For Pony.
         class_path = os.pathsep.join(map(str, (program.parent, *JARS)))
         subprocess.run([find_program("javac"), "-cp", class_path, program], check=True, timeout=_COMPILE_SECONDS)
         return ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", class_path, program.stem]
