@@ -9,7 +9,7 @@ from tests.applications.application import Application, Deployment
 from tests.applications.client import Client, Page
 from tests.applications.dependencies import BUCKET, POSTGRESQL, S3, S3_ENVIRONMENT, database_url
 from tests.applications.experiments import LEDGER_RECORD, Check, Ledger, experiments
-from tests.applications.installation import install_from_pypi
+from tests.applications.installation import PYTHON_3_14, install_from_pypi
 
 _EXPERIMENTS = "/api/2.0/mlflow/experiments"
 _ARTIFACT = "/api/2.0/mlflow-artifacts/artifacts/model.txt"
@@ -38,7 +38,7 @@ def _prepare(client: Client) -> None:
 APPLICATION = Application(
     name="mlflow",
     dependencies=(POSTGRESQL, S3),
-    install=functools.partial(install_from_pypi, "mlflow"),
+    install=functools.partial(install_from_pypi, "mlflow", PYTHON_3_14),
     start=_start,
     prepare=_prepare,
     pages={
