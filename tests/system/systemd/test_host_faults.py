@@ -41,6 +41,7 @@ class Case(NamedTuple):
     fault: str
     parameters: dict[str, Any]
     symptom: str
+    preparation: str = "true"
 
 
 def full_disk(folder: str) -> Case:
@@ -68,7 +69,10 @@ CASES: Final = {
     "custom": maintenance_page("/run/maintenance"),
     "custom-in-etc": maintenance_page("/etc/maintenance"),
     "dead_connections": Case(
-        "dead_connections", {"hosts": REMOTE_ADDRESS, "ports": 8000}, "nft list ruleset | grep dead_connections"
+        "dead_connections",
+        {"hosts": REMOTE_ADDRESS, "ports": 8000},
+        "nft list ruleset | grep dead_connections",
+        preparation=f"exec 7<> /dev/tcp/{REMOTE_ADDRESS}/8000",
     ),
     "disk_fill": full_disk("/srv"),
     **{f"disk_fill-in-{path.split('/')[1]}": full_disk(path) for path in OTHER_VOLUME_PATHS},
@@ -129,7 +133,7 @@ def test_every_fault_of_a_host_has_a_case() -> None:
 
 @pytest.mark.parametrize("name", CASES)
 def test_a_fault_works_under_the_unit(host: SystemdHost, name: str) -> None:
-    fault, parameters, symptom = CASES[name]
+    fault, parameters, symptom, preparation = CASES[name]
     if "ioController" in FAULTS[fault].needs:
         require(not capabilities.check_requirement("ioController"), "the io controller of cgroup v2")
     assert fault in json.loads(host.run(f"raftchaos node show {NODE} -o json"))["capabilities"]
@@ -137,7 +141,7 @@ def test_a_fault_works_under_the_unit(host: SystemdHost, name: str) -> None:
     def has_symptom() -> bool:
         return host.attempt(symptom).exit_code == 0
 
-    host.run("shop_pid=$(systemctl show -P MainPID shop)")
+    host.run("shop_pid=$(systemctl show -P MainPID shop)", preparation)
     assert not has_symptom()
     settings = shlex.join(f"--set={key}={json.dumps(value)}" for key, value in parameters.items())
     task = json.loads(host.run(f"raftchaos fault inject {fault} {settings} {CONSENT} --duration 5m -o json"))["id"]

@@ -126,7 +126,8 @@ def test_a_failed_join_says_why_and_can_be_repeated(hosts: list[SystemdHost]) ->
 
     # The connection of the user's terminal breaks while the peer is still trying to join.
     hang_up = "until systemctl is-active raftchaos; do sleep 0.1; done; kill -HUP $!; wait $!"
-    b.run(f"{command.replace(':7480', ':7400')} & {hang_up}", exit_code=SIGNAL_EXIT_BASE + signal.SIGHUP)
+    join = f"env --default-signal=HUP {command.replace(':7480', ':7400')}"  # The tests may run under `nohup`.
+    b.run(f"{join} & {hang_up}", exit_code=SIGNAL_EXIT_BASE + signal.SIGHUP)
     assert service_state(b) == ["disabled", "inactive"]
     assert b.run("ls /etc/raftchaos; find /run -maxdepth 1 -name raftchaos-join.env") == ""
 
