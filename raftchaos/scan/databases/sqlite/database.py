@@ -314,6 +314,9 @@ class SqliteDatabase:
 
     def _note_transaction(self, thread: int | None, names: set[str]) -> None:
         """Tell the faults that a thread has ended a transaction, whose writes have these names."""
+        for fault in self.faults:
+            if not names.isdisjoint(fault.selector.writes) and self._writers.is_bystander(thread, fault.selector):
+                fault.has_missed = True
         if thread is not None:
             self._writers.note_transaction(thread, names)
         for fault in self.faults:

@@ -62,6 +62,8 @@ class TransactionFault:
         """The number of transactions that have made any of the selector's writes since the fault chose its target."""
         self.has_ended = False
         """Whether the chosen transaction has ended."""
+        self.has_missed = False
+        """Whether it has passed over its own transaction, whose thread had only written in the background before."""
         self.calls: list[Call] = []
         """The calls that stand for the chosen transaction in the trace.
 
@@ -78,7 +80,7 @@ class TransactionFault:
     @property
     def is_due(self) -> bool:
         """Whether the fault is to take the next transaction."""
-        return self.target is None and not self._awaited and not self.reverted.is_set()
+        return self.target is None and not (self._awaited or self.has_missed or self.reverted.is_set())
 
     @property
     def refuses_lock(self) -> bool:

@@ -41,11 +41,17 @@ class WritingThreads:
             del self._writers[next(iter(self._writers))]
 
     def is_bystander(self, thread: int | None, selector: TransactionSelector) -> bool:
-        """Return whether a thread has only written in the background, so that it does not serve the selector's request.
+        """Return whether a thread has only written in the background, in a service that keeps such threads apart.
 
         A request may begin with the same writes as the idle service. So the thread must have made more of them.
         """
         writer = None if thread is None else self._writers.get(thread)
         if writer is None or writer.transactions <= len(selector.earlier):
             return False
-        return writer.names.isdisjoint(selector.writes) and all(map(self._is_background, writer.names))
+        if not writer.names.isdisjoint(selector.writes) or not all(map(self._is_background, writer.names)):
+            return False
+        return not any(map(self._does_both, self._writers.values()))
+
+    def _does_both(self, writer: _Writer) -> bool:
+        """Return whether a thread has made background writes and others, as that of an event loop or a pool does."""
+        return set(map(self._is_background, writer.names)) == {False, True}
