@@ -258,7 +258,9 @@ def _combined_failure(
     if all(map(_is_from_slow_program, errors)) and run_kind(injections) != "oneShot":
         log.warning("a program was too slow: %s", problem)
         return InjectionTimedOut(NOT_ACTIVE_IN_TIME)
-    if all(isinstance(error, TargetNoLongerExists) for error in errors):
+    # The run may then be repeated on other targets, which must not repeat a one-shot fault.
+    may_repeat = not any(injection.fault.kind == "oneShot" and injection.maybe_active for injection in injections)
+    if may_repeat and all(isinstance(error, TargetNoLongerExists) for error in errors):
         return TargetNoLongerExists(problem)
     return InjectionFailed(problem)
 

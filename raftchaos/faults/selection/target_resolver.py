@@ -136,6 +136,7 @@ def egress_interfaces(namespace: NetNamespace, hosts: Sequence[Network]) -> list
     Raises:
         UsageError: No route was found.
         Refused: The routes cannot be read.
+        NamespaceGoneError: The namespace no longer exists.
     """
     if hosts and all(host.prefixlen > 0 for host in hosts):
         routes = [route for host in hosts for route in _routes_to(namespace, host)]
