@@ -478,7 +478,7 @@ class AnalystService:
         """Count each incident once, with the severity that it had when it first appeared.
 
         The first analysis after a restart finds the incidents of the inherited recording again. They are skipped,
-        because the previous analyst counted them.
+        because the previous analyst may have counted them.
         """
         already_counted = self._state.counted_ids
         self._state.counted_ids = {anomaly.id for anomaly in anomalies}
