@@ -151,6 +151,8 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Prefl
     except RaftchaosError as error:
         return PreflightCheck(check_name, "limited", str(error), _AFFECTED_WITHOUT_PEER, str(error.hint))
     description = f"{status.name} ({status.role}, {status.version})"
-    if start_blockers := status.unsafe_reasons:  # The reasons why no experiment may start now.
-        return PreflightCheck(check_name, "limited", description, ("new experiments",), "; ".join(start_blockers))
+    if status.unsafe_reasons:
+        observed = f"{description}, but {'; '.join(status.unsafe_reasons)}"
+        fix = f"see `raftchaos status --peer {address}`, and wait or remove the cause"
+        return PreflightCheck(check_name, "limited", observed, ("starting experiments safely",), fix)
     return PreflightCheck(check_name, "ok", description)

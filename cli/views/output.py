@@ -375,11 +375,22 @@ def fit_to_terminal(rows: rich.table.Table, console: Console) -> rich.table.Tabl
     """
     from rich.measure import Measurement
 
+    minimums = []
+    widths = []
+    unlimited = console.options.update(max_width=UNLIMITED_WIDTH)
     for column in rows.columns:
-        cells = (Measurement.get(console, console.options, cell) for cell in (column.header, *column.cells))
-        column.min_width = max(cell.maximum if column.no_wrap else cell.minimum for cell in cells)
-    if Measurement.get(console, console.options.update(max_width=10_000), rows).minimum < console.width:
-        # The comparison is strict because rich draws the table one column wider than it measures.
+        cells = [Measurement.get(console, unlimited, cell) for cell in (column.header, *column.cells)]
+        minimums.append(max(cell.maximum if column.no_wrap else cell.minimum for cell in cells))
+        widths.append(max(cell.maximum for cell in cells))
+    room = console.width - len(_COLUMN_GAP) * (len(widths) - 1) - 2 * len(_TABLE_MARGIN)
+    if sum(minimums) <= room:
+        # rich would shrink the columns without regard to their longest words, and then cut off the last one.
+        for limit in range(room, -1, -1):
+            fitted = [max(minimum, min(width, limit)) for minimum, width in zip(minimums, widths, strict=True)]
+            if sum(fitted) <= room:
+                break
+        for column, width in zip(rows.columns, fitted, strict=True):
+            column.width = width
         return rows
     vertical_table = table("", "").__rich__()
     vertical_table.title = rows.title

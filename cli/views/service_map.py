@@ -65,7 +65,8 @@ def describe_gap(gap: DiscoveryGap) -> str:
     details = join_names(list(gap.details))
     match gap.kind:
         case DiscoveryGapKind.HIDDEN_USERS:
-            return f"processes of {details or 'other users'} could not be inspected; that needs root (CAP_SYS_PTRACE)"
+            causes = "the peer is not root, lacks CAP_SYS_PTRACE, or runs in a sandbox"
+            return f"some processes of {details or 'other users'} could not be inspected: {causes}"
         case DiscoveryGapKind.NO_TRACING:
             return f"short connections may be missing or lack their service: {details}"
         case DiscoveryGapKind.TRUNCATED:

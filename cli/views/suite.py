@@ -57,8 +57,9 @@ def run_heading(view: SuiteRunView) -> str:
 def submission_parts(view: SuiteRunView) -> list[str]:
     """Return the lines about a run that is left to the cluster."""
     run_id = escape(view.id)
+    earlier_run = None if view.progress is None else view.progress.waiting_for_run
     return [
-        f"submitted {run_id}",
+        f"submitted {run_id}" + ("" if earlier_run is None else f", which waits for the run {escape(earlier_run)}"),
         f"`raftchaos suite watch {run_id}` follows it, and `raftchaos suite cancel {run_id}` ends it",
     ]
 
@@ -127,7 +128,10 @@ def schedule_parts(suite: SuiteView) -> list[RenderableType]:
 def _limit_parts(window_seconds: float | None, *, may_restart_services: bool) -> list[RenderableType]:
     parts: list[RenderableType] = []
     if may_restart_services:
-        parts.append("A service that an experiment leaves broken is restarted.")
+        parts.append(
+            "A service that an experiment leaves broken is restarted, if it is a systemd unit, a container or a pod, "
+            "or has a --restart-command."
+        )
     if window_seconds is not None:
         parts.append(f"A run ends within {format_duration(window_seconds)}.")
     return parts

@@ -46,7 +46,7 @@ def status_notes(cells: Sequence[TableCell]) -> list[str]:
     for service, count in Counter(cell.blocked_by for cell in cells if cell.blocked_by is not None).items():
         notes.append(
             f"{service} may still be broken, so {count} of the experiments on it and its callers did not run. "
-            f"Check or restart it, and repeat the command with --resume --repaired {service}."
+            f"Check or restart it, and pass --resume --repaired {service} to `run` or `suite start`."
         )
     return notes
 

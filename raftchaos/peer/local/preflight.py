@@ -143,7 +143,7 @@ def _check_clock() -> PreflightCheck:
     """Check whether the kernel considers its clock synchronized."""
     if ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BUFFER_BYTES)) != _TIME_ERROR:
         return PreflightCheck("clock", "ok", "synchronised")
-    affected = ("schedules", "certificates")
+    affected = ("schedules and certificates, once the clock is wrong",)
     return PreflightCheck("clock", "limited", "not synchronised", affected, "start a time service, such as chrony")
 
 

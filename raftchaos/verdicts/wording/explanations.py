@@ -9,10 +9,12 @@ keyword into plain words.
 
 from __future__ import annotations
 
+import itertools
 from typing import Final
 
 from raftchaos.cluster.state.run_reasons import REDIRECT_ENDED
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.reasons.steady_state import NotRecovered, NotRecoveredUnderFault
 from raftchaos.experiments.statuses import NODE_DRAINED, NODE_REMOVED, InterruptReason, ReasonCategory, TaskStatus
 from raftchaos.verdicts.results.tasks import RunView, TaskRow
 
@@ -71,7 +73,12 @@ def explain_task(task: TaskRow) -> str:
 
 
 def _reason_texts(task: TaskRow) -> str:
-    return "; ".join(reason.text for reason in task.reasons)
+    texts = [reason.text for reason in task.reasons[:1]]
+    for previous, reason in itertools.pairwise(task.reasons):
+        statement, _, evidence = reason.text.partition(": ")
+        has_same_evidence = previous.is_of(NotRecoveredUnderFault) and previous.text.endswith(f": {evidence}")
+        texts.append(statement if reason.is_of(NotRecovered) and has_same_evidence else reason.text)
+    return "; ".join(texts)
 
 
 def explain_verdict(task: TaskRow) -> str:

@@ -7,7 +7,7 @@ from typing import Final, assert_never
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, Suspect
 from raftchaos.reports import fixes
-from raftchaos.reports.text import count_of
+from raftchaos.reports.text import count_of, format_count
 
 _STATUSES_OF_A_STOP: Final = (None, 0, -15, -9, 128 + 15, 128 + 9)
 """The statuses that a process may have after SIGTERM or SIGKILL, also as a shell or the JVM reports them."""
@@ -35,9 +35,9 @@ def describe_requests(requests: RequestCounts | None, *, is_broken: bool, are_ow
     if not requests.bad:
         unaffected = f"Its {count_of(requests.total, 'request')} since the first fault showed no harm"
         return f"{unaffected}, so look at its background work." if is_broken and not are_own else None
-    clauses = [f"{requests.failed} failed"] if requests.failed else []
+    clauses = [f"{format_count(requests.failed)} failed"] if requests.failed else []
     if requests.late:
-        clauses.append(f"{requests.late} {'was' if requests.late == 1 else 'were'} late")
+        clauses.append(f"{format_count(requests.late)} {'was' if requests.late == 1 else 'were'} late")
     sender = " that the experiment itself sent" if are_own else ""
     return f"Of {count_of(requests.total, 'request')}{sender} since the first fault, {' and '.join(clauses)}."
 

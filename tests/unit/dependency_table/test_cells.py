@@ -22,7 +22,12 @@ from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
 from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect, RedirectErrorsIgnored
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult, Suspect
-from raftchaos.experiments.reasons.steady_state import Confounded, NotRecoveredUnderFault, OtherTasksActive
+from raftchaos.experiments.reasons.steady_state import (
+    Confounded,
+    NotRecovered,
+    NotRecoveredUnderFault,
+    OtherTasksActive,
+)
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
 from raftchaos.experiments.table_cells import (
@@ -340,6 +345,19 @@ def test_an_instance_that_degrades_counts_unless_it_was_cut_off() -> None:
     assert judge_cell(CUT_OFF, unwatched).outcome is CellOutcome.RESUMED
     only_instance = judge_cell(DOWN, replace(report, probes=(results, *report.probes[1:-1])))
     assert (only_instance.outcome, only_instance.finding) == (CellOutcome.DEGRADED, None)
+
+
+@pytest.mark.parametrize(("later_outage_ms", "mentions"), [(6000, 1), (9000, 2)])
+def test_the_same_evidence_of_a_service_that_never_recovered_is_given_once(later_outage_ms: int, mentions: int) -> None:
+    checks = FailedChecks("issues", 6, 6, UNAVAILABLE)
+    reasons = (
+        NotRecoveredUnderFault("failover", 130, OutageTooLong(checks, 6000)),
+        NotRecovered(90, OutageTooLong(checks, later_outage_ms)),
+    )
+    report = replace(BROKEN, task=replace(BROKEN.task, reasons=tuple(map(reason_view, reasons))))
+    explanation = judge_cell(DOWN, report).explanation
+    assert "had not recovered 90 s after the last fault" in explanation
+    assert explanation.count("was failing for") == mentions
 
 
 def with_reason(report: TaskReport, reason: AnyReason) -> TaskReport:
