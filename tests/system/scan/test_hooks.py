@@ -36,6 +36,13 @@ os.wait()
 print("The job has ended", flush=True)
 time.sleep(600)
 """
+SLOW_TO_INSPECT = """
+import sys, time
+current_frames = sys._current_frames
+sys._current_frames = lambda: time.sleep(0.8) or current_frames()
+print("ready", flush=True)
+time.sleep(600)
+"""
 
 
 @contextlib.asynccontextmanager
@@ -128,3 +135,10 @@ def test_node_starts_after_a_change_of_the_user(project: Project) -> None:
         report = project.scan("--check=retry_storm", "--", *command, code=0)
         assert f"localhost:{project.dependency_port}" in json.dumps(report["result"])
         assert not os.listdir(folder)
+
+
+@pytest.mark.timing
+async def test_the_first_snapshot_waits_for_a_process_that_is_slow_to_inspect(tmp_path: Path) -> None:
+    async with hooked(tmp_path, sys.executable, "-c", SLOW_TO_INSPECT) as (hooks, output):
+        await output.readline()
+        assert await hooks.snapshot(is_running=lambda pid: True)
