@@ -8,7 +8,7 @@ metadata:
 spec:
   allow:
   - restartService
-  # To let the cluster run the suite every week, remove the # of the next lines, and repeat `raftchaos suite save`.
+  # For a weekly run, remove the # of the next lines, and run `raftchaos suite save` on this folder with --replace.
   # schedule:
   #   cron: "0 5 * * MON"
   #   timeZone: UTC
