@@ -19,8 +19,10 @@ import pytest
 
 def collected_tests(arguments: list[str]) -> list[str]:
     """Return the IDs of the tests that pytest selects, or exit with pytest's output if the collection fails."""
+    # An earlier collection has already imported the plug-ins, of which pytest warns.
+    options = ["--collect-only", "--verbosity=-1", "--runs=1", "-W", "ignore::pytest.PytestAssertRewriteWarning"]
     with contextlib.redirect_stdout(io.StringIO()) as output:
-        exit_code = pytest.main([*arguments, "--collect-only", "--verbosity=-1", "--runs=1"])
+        exit_code = pytest.main([*arguments, *options])
     if exit_code not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
         sys.exit(f"pytest could not collect the tests of {arguments}:\n{output.getvalue()}")
     # pytest escapes the backslashes of some IDs once more each time that a process collects them.
