@@ -99,7 +99,9 @@ def _build_disk() -> None:
     hooks = [f"--customize-hook={_kernel_installation(release)}" for release in KernelOf]
     # Packages that only Debian 11 has must not be installed because they were essential there.
     selection = ["--variant=custom", f"--include=?narrow(?codename({KernelOf.DEBIAN_13}),?essential)"]
-    _run("mmdebstrap", *selection, f"--include=apt,{','.join(_PACKAGES)}", *hooks, KernelOf.DEBIAN_13, root, *sources)
+    # The scripts of the packages run as root, and must not see the processes of this machine.
+    installer = ["unshare", "--pid", "--kill-child", "--mount-proc", "mmdebstrap"]
+    _run(*installer, *selection, f"--include=apt,{','.join(_PACKAGES)}", *hooks, KernelOf.DEBIAN_13, root, *sources)
     (root / "etc/systemd/system/shell.service").write_text(_SHELL_UNIT)
     (root / "etc/hosts").write_text("127.0.0.1 localhost\n127.0.1.1 debian\n")
     _run("chroot", root, "systemctl", "enable", "shell")
