@@ -375,23 +375,21 @@ def fit_to_terminal(rows: rich.table.Table, console: Console) -> rich.table.Tabl
     """
     from rich.measure import Measurement
 
-    minimums = []
-    widths = []
+    minimum_widths = []
+    full_widths = []
     unlimited = console.options.update(max_width=UNLIMITED_WIDTH)
     for column in rows.columns:
         cells = [Measurement.get(console, unlimited, cell) for cell in (column.header, *column.cells)]
-        minimums.append(max(cell.maximum if column.no_wrap else cell.minimum for cell in cells))
-        widths.append(max(cell.maximum for cell in cells))
-    room = console.width - len(_COLUMN_GAP) * (len(widths) - 1) - 2 * len(_TABLE_MARGIN)
-    if sum(minimums) <= room:
-        # rich would shrink the columns without regard to their longest words, and then cut off the last one.
-        for limit in range(room, -1, -1):
-            fitted = [max(minimum, min(width, limit)) for minimum, width in zip(minimums, widths, strict=True)]
-            if sum(fitted) <= room:
-                break
-        for column, width in zip(rows.columns, fitted, strict=True):
-            column.width = width
-        return rows
+        minimum_widths.append(max(cell.maximum if column.no_wrap else cell.minimum for cell in cells))
+        full_widths.append(max(cell.maximum for cell in cells))
+    available_width = console.width - len(_COLUMN_GAP) * (len(rows.columns) - 1) - 2 * len(_TABLE_MARGIN)
+    # rich would shrink the columns without regard to their longest words, and then cut off the last one.
+    for limit in range(available_width, -1, -1):
+        widths = [max(minimum, min(full, limit)) for minimum, full in zip(minimum_widths, full_widths, strict=True)]
+        if sum(widths) <= available_width:
+            for column, width in zip(rows.columns, widths, strict=True):
+                column.width = width
+            return rows
     vertical_table = table("", "").__rich__()
     vertical_table.title = rows.title
     vertical_table.show_header = False

@@ -57,9 +57,10 @@ def run_heading(view: SuiteRunView) -> str:
 def submission_parts(view: SuiteRunView) -> list[str]:
     """Return the lines about a run that is left to the cluster."""
     run_id = escape(view.id)
-    earlier_run = None if view.progress is None else view.progress.waiting_for_run
+    progress = describe_progress(view) if view.progress and view.progress.waiting_for_run else None
     return [
-        f"submitted {run_id}" + ("" if earlier_run is None else f", which waits for the run {escape(earlier_run)}"),
+        f"submitted {run_id}",
+        *([escape(progress)] if progress else []),
         f"`raftchaos suite watch {run_id}` follows it, and `raftchaos suite cancel {run_id}` ends it",
     ]
 

@@ -9,7 +9,6 @@ keyword into plain words.
 
 from __future__ import annotations
 
-import itertools
 from typing import Final
 
 from raftchaos.cluster.state.run_reasons import REDIRECT_ENDED
@@ -73,12 +72,13 @@ def explain_task(task: TaskRow) -> str:
 
 
 def _reason_texts(task: TaskRow) -> str:
-    texts = [reason.text for reason in task.reasons[:1]]
-    for previous, reason in itertools.pairwise(task.reasons):
-        statement, _, evidence = reason.text.partition(": ")
-        has_same_evidence = previous.is_of(NotRecoveredUnderFault) and previous.text.endswith(f": {evidence}")
-        texts.append(statement if reason.is_of(NotRecovered) and has_same_evidence else reason.text)
-    return "; ".join(texts)
+    """Join the reasons. If a service has never recovered, the evidence from the time under the fault is given once."""
+    final_observations = [reason.facts["observation"] for reason in task.reasons if reason.is_of(NotRecovered)]
+    return "; ".join(
+        reason.text
+        for reason in task.reasons
+        if not (reason.is_of(NotRecoveredUnderFault) and reason.facts["observation"] in final_observations)
+    )
 
 
 def explain_verdict(task: TaskRow) -> str:
