@@ -84,10 +84,11 @@ soak: $(READY)
 	RAFTCHAOS_TORTURE_MINUTES=10 $(PYTEST) -q -s tests/system/torture/test_torture.py
 	.ci/run soak
 
+# mypy runs in one process, because it fails if a parallel worker takes over three seconds to start, as on a busy machine.
 lint: $(READY)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(BIN)/mypy --num-workers 2
+	$(BIN)/mypy
 	$(BIN)/lint-imports setup.cfg
 
 format: $(READY)
