@@ -70,6 +70,8 @@ class NodeContext:
     """The environment of the task, or "" if it names none."""
     restarted_services: frozenset[str] = frozenset()
     """The services that the step restarts. Its other faults must also hold for their new processes."""
+    is_poll: bool = False
+    """Whether the caller repeats the lookup until it succeeds, so that the last readings of other nodes will do."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -242,7 +242,7 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         allows_self_harm = SELF_HARM in node.disabled_safeguards
         if selection := Selection.of(parameters, node.environment):
             selection = replace(selection, outlasts_restart=selection.service in node.restarted_services)
-            for traffic in self._host.services.resolve(selection, node.pods):
+            for traffic in self._host.services.resolve(selection, node.pods, is_poll=node.is_poll):
                 owner = traffic.client.owner or traffic.client.spared
                 capabilities.require(selection_rules.requirements(owner), "select the packets of single programs")
                 remote_networks = target_resolver.remote_networks(traffic)

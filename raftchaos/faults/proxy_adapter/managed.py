@@ -149,7 +149,9 @@ class ProxyFault(CatalogFault[ProxyParameters]):
     def _plan_redirects(
         self, selection: Selection, parameters: ProxyParameters, node: NodeContext
     ) -> list[RedirectPlan]:
-        plans = redirect_plan.plan_redirects(selection, node.pods, self._host.services, fault_types=[self.type])
+        plans = redirect_plan.plan_redirects(
+            selection, node.pods, self._host.services, fault_types=[self.type], is_poll=node.is_poll
+        )
         if not node.pods and selection.service is None and SELF_HARM not in node.disabled_safeguards:
             peers, peer_names = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
             peers += host_resolver.resolve_endpoints_blocking(peer_names)

@@ -158,13 +158,16 @@ def plan_redirects(
     resolver: ServiceResolver,
     *,
     fault_types: Collection[str],
+    is_poll: bool = False,
 ) -> list[RedirectPlan]:
     """Return one redirect for each network namespace with selected clients. Raises `NotFound` or `Refused`."""
     tls_hosts = {pod: tls_host for pod in pods if (tls_host := _find_tls_host(selection, pod))}
     plans = [_plan_by_name(selection, pod, tls_host) for pod, tls_host in tls_hosts.items()]
     other_pods = [pod for pod in pods if pod not in tls_hosts]
     if other_pods or not pods:
-        plans += [RedirectPlan(selection, traffic) for traffic in resolver.resolve(selection, other_pods)]
+        plans += [
+            RedirectPlan(selection, traffic) for traffic in resolver.resolve(selection, other_pods, is_poll=is_poll)
+        ]
     return [replace(plan, fault_types=frozenset(fault_types)) for plan in plans]
 
 

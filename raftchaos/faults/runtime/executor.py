@@ -139,7 +139,10 @@ class FaultExecutor:
         self._effects: dict[str, Effects] = {}
         self._forgotten_runs: set[str] = set()
         self._monitor = FaultMonitor(
-            clock, resolve=self.resolve, end_run=self._report_early_end, on_loss=lambda: self.on_run_state_changed()
+            clock,
+            resolve=partial(self.resolve, is_poll=True),
+            end_run=self._report_early_end,
+            on_loss=lambda: self.on_run_state_changed(),
         )
         self._pod_watcher = PodWatcher(clock, self._monitor.on_pod_deleted)
         self._run_tasks: dict[str, list[asyncio.Task[None]]] = {}
@@ -173,10 +176,10 @@ class FaultExecutor:
         """Whether a fault may be injected now."""
         return self.has_reverted_leftovers and self._reaper.lease_end > self._clock.boot() and self._proxy.ready
 
-    async def resolve(self, step: ResolvedStep) -> tuple[str, ...]:
+    async def resolve(self, step: ResolvedStep, *, is_poll: bool = False) -> tuple[str, ...]:
         """Return the sorted targets of a step on this node, once the processes that its faults need are running."""
         faults = self._decode(step)
-        targets_by_fault = await self._resolver.resolve(step, faults, report_targets)
+        targets_by_fault = await self._resolver.resolve(step, faults, report_targets, is_poll=is_poll)
         if any(isinstance(self._faults[fault.type], ProxyFault) for fault in step.faults):
             await self._proxy.ensure_started()  # The start may take longer than an injection is allowed to.
         return tuple(sorted({target for targets in targets_by_fault for target in targets}))

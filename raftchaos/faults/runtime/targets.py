@@ -63,7 +63,7 @@ class TargetResolver:
         self._threads = ThreadPoolExecutor(limits.MAX_TARGET_LOOKUPS, "target-lookup")
 
     async def resolve(
-        self, step: ResolvedStep, faults: Sequence[DecodedFault], report: TargetReporter
+        self, step: ResolvedStep, faults: Sequence[DecodedFault], report: TargetReporter, *, is_poll: bool = False
     ) -> list[tuple[str, ...]]:
         """Resolve and authorize the targets of each fault of a step.
 
@@ -72,6 +72,7 @@ class TargetResolver:
         Args:
             report: Converts the targets of one fault to its result, which is either the targets themselves or the text
                 of a dry run.
+            is_poll: See `NodeContext`.
 
         Returns:
             One result per fault.
@@ -91,6 +92,7 @@ class TargetResolver:
             verdict_traffic=step.verdict_traffic,
             environment=step.environment,
             restarted_services=step.restarted_services,
+            is_poll=is_poll,
         )
 
         def resolve_all() -> list[tuple[str, ...]]:

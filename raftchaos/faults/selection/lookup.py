@@ -28,8 +28,8 @@ class DependencyQuery(NamedTuple):
     name: str
     former: frozenset[Endpoint] = frozenset()
     """The addresses that the fault has matched so far, and that other services may have taken over."""
-    is_first: bool = False
-    """Whether a fault is about to begin. The nodes then read their inventories anew, since a refusal would be final."""
+    needs_new_readings: bool = False
+    """Whether the nodes should read their inventories anew, because a refusal would be final."""
 
 
 class OtherNodes(NamedTuple):

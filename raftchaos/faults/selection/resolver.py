@@ -52,11 +52,12 @@ class ServiceResolver:
         self.read_local = read_local
         self._read_others = read_others
 
-    def resolve(self, selection: Selection, pods: Sequence[Pod] = ()) -> list[Traffic]:
+    def resolve(self, selection: Selection, pods: Sequence[Pod] = (), *, is_poll: bool = False) -> list[Traffic]:
         """Return the selected traffic of each network namespace. The call blocks.
 
         Args:
             pods: The step's pods on this node. If there are any, only they can be clients, each as a whole.
+            is_poll: Whether the caller repeats the call until it succeeds.
 
         Raises:
             NotFound: The service does not run here, or the dependency has no address.
@@ -69,7 +70,8 @@ class ServiceResolver:
         # An address must remain usable while other nodes do not answer.
         others = OtherNodes()
         if selection.called_address is None:
-            others = self._read_others(DependencyQuery(selection.environment, str(selection.dependency), is_first=True))
+            query = DependencyQuery(selection.environment, str(selection.dependency), needs_new_readings=not is_poll)
+            others = self._read_others(query)
         selected = []
         for client in clients:
             endpoints, absence = self.find_destinations(selection, client.namespace, frozenset(), inventory, others)

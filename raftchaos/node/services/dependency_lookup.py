@@ -21,8 +21,6 @@ MAX_AGE_SECONDS: Final = 30.0
 """An earlier answer stands in for a silent node this long, by which time the cluster knows whether it has failed."""
 _SHARED_SECONDS: Final = 0.9
 """All faults of a node share a lookup for this long, which is slightly less than their refresh interval."""
-_FOLLOWED_SECONDS: Final = 3.0
-"""A dependency counts as followed this long after an active fault has looked it up."""
 _RESPONSE_SECONDS: Final = 1.0
 """A request is repeated after this time, unless the lookup can use an earlier answer instead."""
 _RETRY_SECONDS: Final = 0.1
@@ -53,7 +51,6 @@ class DependencyLookup:
         self._loop = asyncio.get_running_loop()
         self._lookups: dict[DependencyQuery, _Lookup] = {}
         self._answers: dict[tuple[str, str], _Answer] = {}
-        self._followed_at: dict[tuple[str, str], float] = {}
         self._responses: dict[str, asyncio.Future[DependencyResponse]] = {}
         peer.bus.register(DependencyResponse, self._on_response)
 
@@ -98,9 +95,6 @@ class DependencyLookup:
     async def _look_up(self, query: DependencyQuery) -> Sequence[NodeInventory]:
         now = self._peer.clock.boot()
         self._answers = {key: kept for key, kept in self._answers.items() if now - kept.received_at < MAX_AGE_SECONDS}
-        self._followed_at = {key: at for key, at in self._followed_at.items() if now - at < _FOLLOWED_SECONDS}
-        if not query.is_first:
-            self._followed_at[query.environment, query.name] = now
         earlier = self._answers.get((query.environment, query.name))
         answer = await self._ask(query, earlier)
         if answer is None or answer.silent_nodes:
@@ -116,8 +110,7 @@ class DependencyLookup:
             name=query.name,
             former_addresses=tuple(sorted(TcpAddress(str(address), port) for address, port in query.former)),
             known_digest=earlier.digest if earlier else None,
-            # A fault that has lost its dependency keeps trying to begin again, which must not poll all nodes.
-            needs_new_readings=(query.environment, query.name) not in self._followed_at,
+            needs_new_readings=query.needs_new_readings,
         )
         answer = None
         with contextlib.suppress(TimeoutError):

@@ -25,7 +25,6 @@ pytestmark = [pytest.mark.root, pytest.mark.timeout(400)]
 A: Final = "10.78.0.1"
 B: Final = "10.78.0.2"
 TIMEOUT: Final = 60
-CATALOG_SECONDS: Final = 10
 SHOP_TO_CACHE: Final = {"service": "shop", "dependency": "cache"}
 STORE_PROBE: Final = {"name": "store", "type": "tcp", "parameters": {"address": f"{A}:7001"}}
 
@@ -76,10 +75,7 @@ def inject_command(fault: str, **parameters: object) -> str:
 @contextlib.contextmanager
 def injected(host: Host, fault: str, options: str = "", /, **parameters: object) -> Iterator[None]:
     """Keep a fault active on whichever node the cluster chooses, and check that it leaves no rules on this host."""
-    command = f"{inject_command(fault, **parameters)} {options} --duration 300 -o json"
-    # Just after the previous test's fault, a lookup gets the readings of the last second, which may precede `listen`.
-    wait_until(lambda: host.attempt(f"{command} --dry-run").exit_code == 0, CATALOG_SECONDS, f"{command} is accepted")
-    task = json.loads(host.run(command))["id"]
+    task = json.loads(host.run(f"{inject_command(fault, **parameters)} {options} --duration 300 -o json"))["id"]
     try:
         yield
     finally:

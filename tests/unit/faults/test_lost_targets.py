@@ -16,7 +16,7 @@ import psutil
 import pytest
 
 from raftchaos.common import limits
-from raftchaos.faults.base import Host
+from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.results import early_end_reasons
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.runtime.executor import FaultExecutor
@@ -165,6 +165,25 @@ async def test_the_time_until_a_replacement_appears_is_lost(
     await until(lambda: bool(executor.early_end_reasons()))
     assert executor.early_end_reasons() == {FIRST: early_end_reasons.TARGET_REPLACED}
     assert executor.target_losses()[FIRST].after_ms == 1000
+
+
+async def test_only_the_search_for_a_replacement_is_a_poll(
+    executor: FaultExecutor, tmp_path: Path, sleepers: Sleepers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fault = executor.fault("process_pause")
+    resolve = fault.resolve
+    polls = []
+
+    def record(parameters: Any, node: NodeContext) -> tuple[str, ...]:
+        polls.append(node.is_poll)
+        return resolve(parameters, node)
+
+    monkeypatch.setattr(fault, "resolve", record)
+    await start(executor, FIRST, fault_on(tmp_path / "pid", sleepers[0].pid), retarget=True)
+    assert polls == [False, False]
+    end_process(sleepers[0])
+    await until(lambda: len(polls) > 2)
+    assert all(polls[2:])
 
 
 async def test_only_a_run_that_follows_its_targets_is_retargetable(

@@ -17,9 +17,11 @@ from raftchaos.common.network.address import parse_address
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import parse_submission
+from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.netstack import netns
 from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.redirect.plan import plan_redirects
+from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.results.inventory import (
     AddressTranslation,
     LocalNamespace,
@@ -30,15 +32,18 @@ from raftchaos.faults.results.inventory import (
     ServiceListener,
     name_checksum,
 )
+from raftchaos.faults.runtime.factory import build_fault
 from raftchaos.faults.selection import resolver as resolver_module
 from raftchaos.faults.selection import target_resolver
 from raftchaos.faults.selection.clients import exclusive_owner
 from raftchaos.faults.selection.destinations import dependency_endpoints
-from raftchaos.faults.selection.lookup import OtherNodes, find_instances, unknown_name
+from raftchaos.faults.selection.lookup import DependencyQuery, OtherNodes, find_instances, unknown_name
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.traffic import Cgroup, Selection, SocketOwner
 from raftchaos.node.services.service_lookup import with_service_nodes
+from tests.support.fakes.fake_clock import FakeClock
+from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 HOST = 1
 CONTAINER = 2
@@ -208,6 +213,25 @@ def test_a_missing_dependency_may_be_on_a_failed_node() -> None:
     resolver = ServiceResolver(lambda: inventory(1), lambda _: OtherNodes(failed=["c"]))
     with pytest.raises(NotFound, match="a peer has failed: c"):
         resolver.resolve(Selection(dependency="redis"))
+
+
+@pytest.mark.parametrize("fault_type", ["partition", "latency"])
+@pytest.mark.parametrize("is_poll", [False, True])
+def test_only_a_poll_makes_do_with_the_last_readings_of_other_nodes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault_type: str, is_poll: bool
+) -> None:
+    queries = []
+
+    def read_others(query: DependencyQuery) -> OtherNodes:
+        queries.append(query)
+        return OtherNodes()
+
+    monkeypatch.setattr(capabilities, "require", lambda *_: None)
+    services = ServiceResolver(lambda: inventory(1), read_others)
+    fault = build_fault(Host(proxy=FakeDataPlane(FakeClock()), data_dir=tmp_path, services=services), fault_type)
+    with pytest.raises(NotFound, match="redis"):
+        fault.resolve(fault.decode({"dependency": "redis"}), NodeContext("a", (), is_poll=is_poll))
+    assert [query.needs_new_readings for query in queries] == [not is_poll]
 
 
 def test_a_pod_finds_a_dependency_in_its_own_namespace_first(monkeypatch: pytest.MonkeyPatch) -> None:

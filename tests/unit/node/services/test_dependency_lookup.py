@@ -95,11 +95,14 @@ async def test_a_dependency_is_followed_when_it_appears_and_moves(hosts: Hosts) 
 
 
 @pytest.mark.parametrize("store", [STORE, program("store")], ids=["listening", "not listening"])
-async def test_a_fault_that_begins_finds_a_dependency_that_has_just_started(hosts: Hosts, store: LocalService) -> None:
-    await hosts.lookup.find(DependencyQuery("prod", "sshd"))
+@pytest.mark.parametrize("followed", ["sshd", "store"])
+async def test_a_fault_that_begins_finds_a_dependency_that_has_just_started(
+    hosts: Hosts, store: LocalService, followed: str
+) -> None:
+    await hosts.lookup.find(DependencyQuery("prod", followed))
     await asyncio.sleep(0.1)
     hosts.services["e"].append(store)
-    found = await hosts.lookup.find(QUERY._replace(is_first=True))
+    found = await hosts.lookup.find(QUERY._replace(needs_new_readings=True))
     assert [inventory.node for inventory in found.inventories] == ["d", "e"]
 
 
@@ -109,7 +112,6 @@ async def test_no_inventory_is_sent_again_while_only_commands_come_and_go(hosts:
     for number in range(20):
         hosts.services["e"][1:] = [program(f"command-{number}")]
         await hosts.follow(1)
-        await hosts.lookup.find(QUERY._replace(is_first=True))  # As a fault does that waits for a replacement.
     assert not any(content.get("inventory") or content.get("inventories") for _, _, content in hosts.delivered)
     assert hosts.count("InventoryUpdate", sender="e") <= 20 / RENEWAL_SECONDS
     assert {recipient for sender, recipient, _ in hosts.delivered if sender == "f"} == {"a"}
