@@ -1,4 +1,4 @@
-"""Totals of the traffic that the proxy process has relayed since it started, exported as metrics."""
+"""Totals of the traffic that the proxy process has relayed since it or its peer last started, exported as metrics."""
 
 from __future__ import annotations
 

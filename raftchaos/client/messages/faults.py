@@ -154,4 +154,4 @@ class Proxies(ApiResponse, frozen=True):
     node: str
     proxies: tuple[ProxyView, ...]
     operations: tuple[OperationView, ...] = ()
-    """The operations since the proxy process started, with the most frequent first."""
+    """The operations since the peer or its proxy process last started, with the most frequent first."""

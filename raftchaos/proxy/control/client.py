@@ -341,15 +341,12 @@ class ProxyClient:
         """Discard the effect counters of a fault that has ended."""
         await self.call("forget", key)
 
-    async def forget_names(self) -> None:
-        """Discard the totals of endpoints and operations.
-
-        A new main process calls this, because it could not conceal the secrets of ended tasks in their names.
-        """
-        await self.call("forget_names")
+    async def reset_totals(self) -> None:
+        """Begin the traffic totals at zero, without the names of any endpoint or operation."""
+        await self.call("reset_totals")
 
     async def telemetry(self) -> Telemetry:
-        """Return the traffic buckets and log lines since the last call, and the traffic totals since the start.
+        """Return the traffic buckets and log lines since the last call, and the traffic totals since their reset.
 
         The operation's name, "cells", is the protocol's term for traffic buckets.
         """

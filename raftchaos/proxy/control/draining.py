@@ -18,7 +18,7 @@ from typing import TypeVar
 from msgspec import structs
 
 from raftchaos.common import limits
-from raftchaos.common.errors import FaultRefused, ProxyUnavailable, RaftchaosError
+from raftchaos.common.errors import FaultRefused, ProxyUnavailable, RaftchaosError, Refused
 from raftchaos.common.system.clock import Clock
 from raftchaos.measurements.merging import merge_totals
 from raftchaos.measurements.traffic_totals import TrafficTotals
@@ -81,6 +81,12 @@ class DrainingProcess:
         if effects is not None and stats is not None:
             self.effects = effects
             self.stats = stats
+
+    async def reset_totals(self) -> None:
+        """Begin the traffic totals at zero. Raises ProxyUnavailable."""
+        with contextlib.suppress(Refused):  # Release 0.4.0 lacks the operation.
+            await self.call(ProxyClient.reset_totals)
+            self.traffic = TrafficTotals()
 
     @property
     def is_hung(self) -> bool:
@@ -235,6 +241,13 @@ class DrainingProcesses:
             name: reduce(ProxyStatistics.plus, (other[name] for other in others if name in other), stats)
             for name, stats in stats_by_proxy.items()
         }
+
+    async def reset_totals(self) -> None:
+        """Begin the traffic totals of the replaced processes at zero."""
+        for process in list(self.processes):
+            with contextlib.suppress(RaftchaosError):  # The next poll kills a process that hangs.
+                await process.reset_totals()
+        self._ended_traffic.clear()
 
     def add_traffic(self, traffic: TrafficTotals) -> TrafficTotals:
         """Return the traffic totals with those of the replaced processes added."""

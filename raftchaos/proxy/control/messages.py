@@ -90,6 +90,6 @@ class Telemetry(ControlMessage, frozen=True):
     log_lines: list[tuple[int, str]]
     """The level and the text of each log line."""
     traffic: dict[str, Any]
-    """The traffic totals since the process started, as returned by `TrafficTotals.to_builtins`."""
+    """The traffic totals since the process started or reset them, as returned by `TrafficTotals.to_builtins`."""
     is_drained: bool = False
     """Whether the process has been told to drain, has no connection left, and has now sent all of their traffic."""

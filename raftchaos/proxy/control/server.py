@@ -287,9 +287,9 @@ class ControlServer:
         self._data_plane.fault_table.forget(argument)
         return None, []
 
-    async def _do_forget_names(self, argument: None, fds: list[int]) -> HandlerResult:
-        """Discard the totals of endpoints and operations."""
-        self._data_plane.aggregator.forget_names()
+    async def _do_reset_totals(self, argument: None, fds: list[int]) -> HandlerResult:
+        """Begin the traffic totals at zero."""
+        self._data_plane.aggregator.reset_totals()
         return None, []
 
     async def _do_cells(self, argument: None, fds: list[int]) -> HandlerResult:

@@ -137,7 +137,7 @@ class ProxySupervisor:
             await self._start_first_process()
         for process in self._draining.processes:
             await self._take_over_listeners(process)
-        if self.has_inherited_process:  # Its totals must not read as 0 until the first ping; see `traffic`.
+        if self.has_inherited_process:  # Totals that could not be reset must not read as 0 until the first ping.
             self._store_telemetry(await self._require_client().telemetry(), await self._draining.poll())
         self._task = asyncio.get_running_loop().create_task(self._run())
 
@@ -199,8 +199,9 @@ class ProxySupervisor:
     def traffic(self) -> TrafficTotals:
         """The traffic totals of all processes at their last ping.
 
-        When a process is lost, its totals are kept until the next process reports its own. If a counter were reset to 0
-        and then returned to its old value, the increase would look like new traffic.
+        Prometheus takes the whole value of a counter that has fallen for new traffic, so the sum must fall only to
+        zero. All its parts are therefore reset when the main process starts, and when it replaces a lost process.
+        That also drops names whose secrets a new main process could not conceal.
         """
         return self._draining.add_traffic(TrafficTotals.from_builtins(self._own_traffic))
 
@@ -234,6 +235,8 @@ class ProxySupervisor:
             try:
                 await self._start_process()
                 self.restarts += 1
+                await self._draining.reset_totals()
+                self._own_traffic = TrafficTotals().to_builtins()
             except RaftchaosError as error:
                 log.error("cannot restart the proxy process: %s", error)
                 await asyncio.sleep(backoff.next())
@@ -303,7 +306,7 @@ class ProxySupervisor:
         log.info("adopted the proxy process %d, which outlived the previous main process", child.pid)
         self._current_effects = await client.effects()
         await client.set_faults(())  # Revert the faults of the previous main process.
-        await client.forget_names()
+        await client.reset_totals()
         self._set_client(client)
         return True
 
@@ -318,8 +321,7 @@ class ProxySupervisor:
             self.has_inherited_process = True
             self._draining.processes.append(process)
             await process.call(lambda client: client.set_faults(()))
-            with contextlib.suppress(Refused):  # Release 0.4.0 lacks the operation.
-                await process.call(ProxyClient.forget_names)
+            await process.reset_totals()
             await process.refresh()
 
     async def _take_over_listeners(self, process: DrainingProcess) -> None:

@@ -68,10 +68,11 @@ class TrafficAggregator:
         """Forget a proxy at the end of the current second. The bucket of this second still includes its counts."""
         self._removed_proxies.add(name)
 
-    def forget_names(self) -> None:
-        """Drop the totals of endpoints and operations, whose names come from the traffic."""
-        self.traffic.affected_by_endpoint.clear()
-        self.traffic.operations = []
+    def reset_totals(self) -> None:
+        """Begin the totals at zero, without the names of any endpoint or operation."""
+        delays = self.traffic.injected_delays  # The faults add to this very object.
+        delays.counts.clear()
+        self.traffic = TrafficTotals(injected_delays=delays)
         self._last_affected_at.clear()
         self._operation_last_seen_at.clear()
 

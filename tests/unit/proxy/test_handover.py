@@ -19,6 +19,7 @@ from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.inherited import shut_down_inherited
 from raftchaos.proxy.control.socket_paths import draining_socket_paths
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.proxy.spec.proxy_spec import ProxySpec
 from tests.support.proxy.process_driver import (
     ProxyProcessDriver,
     boot_time,
@@ -53,8 +54,11 @@ def listens(pid: int | None) -> bool:
 
 
 async def test_the_new_process_accepts_and_the_old_one_ends_with_its_last_connection(
-    world: ProxyProcessDriver, old: OldConnection, socket_path: Path
+    world: ProxyProcessDriver, monkeypatch: pytest.MonkeyPatch, socket_path: Path
 ) -> None:
+    old = await OldConnection.open(world)
+    await until(lambda: world.process.traffic.requests["2xx"] == 1)
+    await upgrade(world, monkeypatch)
     assert (listens(old.pid), listens(world.process.pid)) == (False, True)
     assert (await old.status(), (await world.get())[0]) == (200, 200)
     await close_writer(old.writer)
@@ -63,16 +67,49 @@ async def test_the_new_process_accepts_and_the_old_one_ends_with_its_last_connec
     assert draining_socket_paths(socket_path) == []
     stats = (await world.process.stats())["web"]
     assert (stats.requests, stats.active) == (3, 0)
-    await until(lambda: world.process.traffic.requests["2xx"] == 3)
+    await until(lambda: world.process.traffic.requests["2xx"] == 2)  # The totals began anew with the upgrade.
 
 
 @pytest.mark.parametrize("is_upgrade", [False, True])
-async def test_the_inherited_totals_are_known_as_soon_as_the_supervisor_has_started(
+async def test_the_totals_begin_at_zero_with_the_main_process(
     world: ProxyProcessDriver, monkeypatch: pytest.MonkeyPatch, is_upgrade: bool
 ) -> None:
-    await OldConnection.open(world)
-    await until(lambda: world.process.traffic.requests["2xx"] == 1)
+    async def count_a_delayed_request() -> None:
+        await world.inject("latency", latencyMs=1)
+        await OldConnection.open(world)
+        await until(lambda: world.process.traffic.requests["2xx"] == 1)
+        assert world.process.traffic.injected_delays.count == 1
+
+    await count_a_delayed_request()
     await (upgrade(world, monkeypatch) if is_upgrade else restart(world))
+    assert (world.process.traffic.requests["2xx"], world.process.traffic.injected_delays.count) == (0, 0)
+    await count_a_delayed_request()
+
+
+@pytest.mark.parametrize("is_drained", [False, True])
+@pytest.mark.parametrize("restarted", ["main process", "proxy process"])
+async def test_a_restart_after_an_upgrade_leaves_no_part_of_the_totals(
+    world: ProxyProcessDriver, monkeypatch: pytest.MonkeyPatch, restarted: str, is_drained: bool
+) -> None:
+    """Prometheus would take such a part for a spike of traffic."""
+    old = await OldConnection.open(world)
+    await until(lambda: world.process.traffic.requests["2xx"] == 1)
+    await upgrade(world, monkeypatch)
+    assert (await old.status(), (await world.get())[0]) == (200, 200)
+    await until(lambda: world.process.traffic.requests["2xx"] == 2)
+    if is_drained:
+        await close_writer(old.writer)
+        await until(lambda: not world.process.draining_pids)
+    if restarted == "main process":
+        await restart(world)
+    else:
+        spec = ProxySpec("web", f"127.0.0.1:{world.ports['web']}", world.upstreams["web"])
+        await world.process.add_proxy(spec, world.sockets["web"])  # As a peer does, so that the proxy is restored.
+        await world.lose_process(signal.SIGKILL)
+    await until(lambda: world.process.traffic.requests["2xx"] == 0)
+    await until(lambda: world.process.ready)
+    await world.get()
+    await until(lambda: world.process.traffic.requests["2xx"] > 0)
     assert world.process.traffic.requests["2xx"] == 1
 
 
