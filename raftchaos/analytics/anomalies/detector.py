@@ -244,8 +244,9 @@ class Detector:
         self._high = float(highs[-1])
         above = values - highs[:-1]
         below = lows[:-1] - values
-        overshoots = np.maximum(above, below)
-        return np.asarray(np.where(np.isfinite(overshoots), np.maximum(overshoots, 0.0), 0.0))
+        overshoots: Floats = np.maximum(above, below)
+        is_outside = np.isfinite(overshoots) & (overshoots > 0)
+        return np.where(is_outside, overshoots, 0.0)
 
     def _score(self, surprise: float, deviation: float) -> float:
         """Return the score of the next reading, from its total surprise and its distance from the median."""

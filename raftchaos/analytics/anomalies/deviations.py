@@ -94,7 +94,9 @@ def score_deviations(series: Series, is_excluded: Mask, periods: Sequence[int] =
             smooth_errors = _sustained(errors, steps)
             rise = _usual_peak(np.maximum(smooth_errors, 0), block, periods)
             fall = _usual_peak(np.maximum(-smooth_errors, 0), block, periods)
-            peak = np.maximum(np.where(unexplained > 0, rise, fall), _OPPOSITE_PEAK_SHARE * np.maximum(rise, fall))
+            same_side_peak = np.where(unexplained > 0, rise, fall)
+            larger_peak = np.maximum(rise, fall)
+            peak = np.maximum(same_side_peak, _OPPOSITE_PEAK_SHARE * larger_peak)
             # An excluded deviation must not count toward the mean of the readings after it.
             without_excluded = _sustained(np.where(is_excluded, np.nan, unexplained), steps)
             scores = np.where(is_excluded, _sustained(unexplained, steps), without_excluded) / np.fmax(peak, min_peak)

@@ -93,7 +93,9 @@ class _Search:
         stop = queries.searchsorted(node.positions[-1] + self._max_lag, side="right")
         queries = queries[first:stop]
         coordinates = self._points.take(queries, axis=1)
-        offsets = coordinates - np.minimum(np.maximum(coordinates, node.low), node.high)
+        raised = np.maximum(coordinates, node.low)
+        nearest_in_box = np.minimum(raised, node.high)
+        offsets = coordinates - nearest_in_box
         queries = queries.compress(_squared_lengths(offsets) < self._nearest.take(queries))
         if not len(queries):
             return

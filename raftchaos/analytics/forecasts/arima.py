@@ -206,7 +206,8 @@ def fit_arima(values: Floats, order: Order) -> Arima:
     ar, ma = np.split(parameters, [order.p])
     count = int(is_present.sum()) - order.diffuse_states
     aicc = _aicc(float(result.llf) - count * math.log(scale), count, _parameter_count(order))
-    if order.p and np.abs(np.roots(np.r_[1, -ar])).max() > _MAX_INVERSE_AR_ROOT:
+    inverse_roots = np.roots(np.r_[1, -ar])
+    if order.p and np.abs(inverse_roots).max() > _MAX_INVERSE_AR_ROOT:
         aicc = math.inf  # prevents this model from being selected
     return Arima(order, ar, ma, scale * math.sqrt(result.scale), aicc)
 

@@ -179,7 +179,8 @@ def _while_running(times: Floats, usages: Floats, levels: Floats, capacity: floa
     is_idle = (is_stuck | ~is_seen) & (period_seconds > _MIN_IDLE_SHARE * steps.sum())
     if usual_rise := rises[~is_idle].sum():
         needed_seconds = np.bincount(periods, rises)[periods] / usual_rise * steps[~is_idle].sum()
-        steps = np.where(is_idle, steps * np.minimum(1, needed_seconds / period_seconds), steps)
+        needed_shares: Floats = np.minimum(1, needed_seconds / period_seconds)
+        steps = np.where(is_idle, steps * needed_shares, steps)
     elapsed, kept = np.unique(np.append(0.0, np.cumsum(steps)), return_index=True)
     return _Marks(elapsed, filled[kept])
 

@@ -66,7 +66,9 @@ class Swing(NamedTuple):
         earlier_values = self.seasons.at(earlier_steps)
         changes = self.seasons.at(earlier_steps + step) - earlier_values
         values = earlier_values + changes * (times - earlier_steps) / step
-        return np.asarray((values - self.peak) * np.maximum(0, self.scale + self.growth_per_second * (times - start)))
+        scales: Floats = self.scale + self.growth_per_second * (times - start)
+        below_peak: Floats = values - self.peak
+        return below_peak * np.maximum(0.0, scales)
 
 
 @dataclass(frozen=True, eq=False)

@@ -88,7 +88,8 @@ def _marks_of_routine(levels: Floats, falls: list[_Fall], capacity: float) -> Fl
     # The true top of a steep rise lies between two readings, on average half a step after the last one.
     last_rises = np.diff(levels[np.maximum(0, positions[:, np.newaxis] + np.arange(-2, 1))])
     unseen_rise = max(0.0, min(float(np.median(last_rises.min(axis=1))), capacity - float(peaks.max()))) / 2
-    return np.asarray(np.maximum(marks, np.clip(marks, peak_before_history, peaks.max()) + unseen_rise))
+    tops: Floats = np.clip(marks, peak_before_history, peaks.max()) + unseen_rise
+    return np.maximum(marks, tops)
 
 
 def _is_growing(peaks: Floats) -> bool:
@@ -182,4 +183,6 @@ def _without_falls(levels: Floats, falls: list[_Fall]) -> Floats:
     for fall in falls:
         changes[fall.peak + 1 : fall.trough + 1] = 0
     rises = np.cumsum(changes)
-    return np.asarray(levels[-1] + (rises - rises[-1]))
+    last_level: float = levels[-1]
+    last_rise: float = rises[-1]
+    return last_level + (rises - last_rise)

@@ -47,7 +47,9 @@ class Prediction:
         multipliers = np.full((2, 1), quantile)
         if self.calibration:
             multipliers = self.calibration.multipliers(level, quantile, len(self.times))
-        below, above = np.hypot(multipliers * self.deviation, quantile * self.trend_deviation)
+        noise_widths = multipliers * self.deviation
+        trend_width = quantile * self.trend_deviation
+        below, above = np.hypot(noise_widths, trend_width)
         return self._in_original_unit(self.location - below), self._in_original_unit(self.location + above)
 
     def _in_original_unit(self, values: Floats) -> Floats:

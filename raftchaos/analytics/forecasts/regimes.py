@@ -119,4 +119,6 @@ def _line_costs(prefix_sums: list[Floats], starts: Any, end: Any) -> Floats:
     explained_squares = np.divide(
         centered_xy**2, centered_xx, out=np.zeros_like(centered_xx), where=centered_xx > 1e-12
     )
-    return np.asarray(np.maximum(0.0, sum_yy - sum_y * sum_y / size - explained_squares))
+    centered_yy: Floats = sum_yy - sum_y * sum_y / size
+    residual_squares: Floats = centered_yy - explained_squares
+    return np.maximum(0.0, residual_squares)

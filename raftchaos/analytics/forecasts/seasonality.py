@@ -185,7 +185,9 @@ def has_recurring_jump(values: Floats, period: int, shorter_period: int = 1, alp
         rates = seasonal_means(jumps, shorter_period)[:period]
         # The upper tail of the binomial distribution is an incomplete beta function.
         tails = betainc(highest_count, cycles_per_phase - highest_count + 1, rates)
-        if len(jump_masks) * np.sum(np.where(cycles_per_phase >= highest_count, tails, 0.0)) < alpha:
+        is_possible = cycles_per_phase >= highest_count
+        probability: float = np.where(is_possible, tails, 0.0).sum()
+        if len(jump_masks) * probability < alpha:
             return True
     return False
 
@@ -370,7 +372,9 @@ def _p_value(values: Floats, period: int) -> float:
     reading_indices = np.flatnonzero(np.isfinite(values))
     bins = reading_indices * bins_per_cycle // period
     counts = np.bincount(bins)
-    means = np.bincount(bins, values[reading_indices]) / np.where(counts > 0, counts, np.nan)
+    sums = np.bincount(bins, values[reading_indices])
+    divisors: Floats = np.where(counts > 0, counts, np.nan)
+    means = sums / divisors
     positions = np.flatnonzero(counts)
     phases = positions % bins_per_cycle
     phase_numbers = np.cumsum(np.bincount(phases) > 0) - 1  # Phases without a reading get no offset.

@@ -158,7 +158,7 @@ def _fit_interrupted_series(
     return _Effects(during_effect, after_effect[0] if after_effect else None)
 
 
-def _prais_winsten(rows: np.ndarray, rho: float) -> np.ndarray:
+def _prais_winsten(rows: Floats, rho: float) -> Floats:
     """Subtract ρ times the previous row from each row, which makes AR(1) errors independent (Prais & Winsten 1954)."""
     first_row = rows[:1] * math.sqrt(1 - rho * rho)
     later_rows = rows[1:] - rho * rows[:-1]

@@ -129,7 +129,9 @@ def at_step(series: Series, step: int | None) -> Series:
     is_known = np.isfinite(series.values)
     positions = (series.times[is_known] // step - first).astype(int)
     counts = np.bincount(positions)
-    means = np.bincount(positions, series.readings) / np.where(counts > 0, counts, np.nan)
+    sums = np.bincount(positions, series.readings)
+    divisors = np.where(counts > 0, counts, np.nan)
+    means = sums / divisors
     return Series.regular(first * step, step, means)
 
 

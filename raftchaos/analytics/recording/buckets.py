@@ -114,7 +114,8 @@ class Ring:
     def add(self, slot: int, columns: Ints, counts: Ints, histogram_indices: Ints, histogram_counts: Ints) -> None:
         """Add to the columns and the histograms of the bucket in `slot`. See `LatencyStore.add`."""
         stored = self.counts[:, slot]  # An index array is much faster on one axis than on two.
-        stored[columns] = np.minimum(stored[columns].astype(np.float64) + counts, self._max_count)
+        sums = stored[columns].astype(np.float64) + counts
+        stored[columns] = np.minimum(sums, self._max_count)
         if len(histogram_indices):
             self.latencies.add(int(self.numbers[slot]), histogram_indices, histogram_counts)
 

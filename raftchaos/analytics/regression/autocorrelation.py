@@ -117,5 +117,7 @@ def _whitening_factors(positions: Floats, rho: float) -> tuple[Floats, Floats]:
     steps = np.diff(positions)
     lagged_rho = np.full(len(steps), rho, dtype=np.float64)
     follows_gap = steps != 1  # Powers are slow, and most rows need none.
-    lagged_rho[follows_gap] = np.sign(rho) ** steps[follows_gap] * np.abs(rho) ** steps[follows_gap]
+    gap_steps = steps[follows_gap]
+    signs = np.sign(rho) ** gap_steps
+    lagged_rho[follows_gap] = signs * np.abs(rho) ** gap_steps
     return first_row_scale / np.r_[1.0, np.sqrt(1 - lagged_rho**2)], lagged_rho

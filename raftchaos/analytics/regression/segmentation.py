@@ -319,7 +319,10 @@ def _local_noise(values: Floats) -> tuple[Floats, Floats]:
     # If most readings are equal, as those of a low error rate are, the few others are the noise.
     overall = variances.mean() if typical <= _ROUNDING_ERROR**2 else local.mean() / _MAX_NOISE_RATIO
     minimum = max(float(overall), _ROUNDING_ERROR**2)
-    return np.sqrt(np.maximum(local, max(typical, minimum))), np.maximum(0.0, minimum - local)
+    floor = max(typical, minimum)
+    floored: Floats = np.maximum(local, floor)
+    shortfalls: Floats = minimum - local
+    return np.sqrt(floored), np.maximum(0.0, shortfalls)
 
 
 def _clip_outliers(values: Floats, noise: Floats) -> Floats:

@@ -14,9 +14,9 @@ from tests.mutants.switching import switched_off
 
 
 @functools.cache
-def _dump_of_original(source: str) -> str:
-    """Return the syntax tree of a module as text. Most modules have several mutants."""
-    return ast.dump(ast.parse(source))
+def _parse_original(source: str) -> ast.Module:
+    """Return the syntax tree of a module. Most modules have several mutants."""
+    return ast.parse(source)
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
@@ -26,7 +26,7 @@ def test_a_mutant_applies_to_its_module(mutant: Mutant) -> None:
     assert all((root / "tests" / test.partition("::")[0]).exists() for test in mutant.tests.split())
     source = (root / mutant.file).read_text()
     changed = ast.parse(switched_off(source, mutant))
-    assert ast.dump(changed) != _dump_of_original(source)
+    assert not ast.compare(changed, _parse_original(source))
 
 
 RULES = """
