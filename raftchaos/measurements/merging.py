@@ -120,6 +120,37 @@ def merge_totals(first: TrafficTotals, second: TrafficTotals) -> TrafficTotals:
     )
 
 
+def subtract_totals(later: TrafficTotals, earlier: TrafficTotals) -> TrafficTotals:
+    """Return the traffic of one process between two of its totals, without the names that had none."""
+    earlier_operations = {(operation.proxy, operation.name): operation for operation in earlier.operations}
+    operations = []
+    for operation in later.operations:
+        before = earlier_operations.get((operation.proxy, operation.name))
+        if before is None:
+            operations.append(operation)
+        elif operation.requests > before.requests:
+            operations.append(
+                operation._replace(
+                    requests=operation.requests - before.requests,
+                    failed=max(0, operation.failed - before.failed),
+                    latencies=_subtract_histograms(operation.latencies, before.latencies),
+                )
+            )
+    return TrafficTotals(
+        requests=_subtract_counts(later.requests, earlier.requests),
+        protocols=_subtract_counts(later.protocols, earlier.protocols),
+        affected_by_endpoint=_subtract_counts(later.affected_by_endpoint, earlier.affected_by_endpoint),
+        rate_limited=later.rate_limited - earlier.rate_limited,
+        oldest_pending_seconds=later.oldest_pending_seconds,
+        request_latencies={
+            proxy: _subtract_histograms(latencies, earlier.request_latencies.get(proxy, LogHistogram()))
+            for proxy, latencies in later.request_latencies.items()
+        },
+        injected_delays=_subtract_histograms(later.injected_delays, earlier.injected_delays),
+        operations=operations,
+    )
+
+
 def rename_in_bucket(bucket: TrafficBucket, rename: Callable[[str], str]) -> TrafficBucket:
     """Return a bucket with new names for its endpoints and operations."""
 
@@ -214,6 +245,15 @@ def _add_histograms(first: LogHistogram, second: LogHistogram) -> LogHistogram:
     total.merge(first)
     total.merge(second)
     return total
+
+
+def _subtract_counts[K](later: Mapping[K, int], earlier: Mapping[K, int]) -> dict[K, int]:
+    """Return the positive differences. A count can fall if the process has evicted its name and met it again."""
+    return dict(Counter(later) - Counter(earlier))
+
+
+def _subtract_histograms(later: LogHistogram, earlier: LogHistogram) -> LogHistogram:
+    return LogHistogram(_subtract_counts(later.counts, earlier.counts))
 
 
 def _add_groups(first: RequestGroup, second: RequestGroup) -> RequestGroup:

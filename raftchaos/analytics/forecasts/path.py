@@ -67,8 +67,8 @@ class Swing(NamedTuple):
         changes = self.seasons.at(earlier_steps + step) - earlier_values
         values = earlier_values + changes * (times - earlier_steps) / step
         scales: Floats = self.scale + self.growth_per_second * (times - start)
-        below_peak: Floats = values - self.peak
-        return below_peak * np.maximum(0.0, scales)
+        offsets_from_peak: Floats = values - self.peak
+        return offsets_from_peak * np.maximum(0.0, scales)
 
 
 @dataclass(frozen=True, eq=False)

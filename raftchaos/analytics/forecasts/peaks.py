@@ -184,5 +184,5 @@ def _without_falls(levels: Floats, falls: list[_Fall]) -> Floats:
         changes[fall.peak + 1 : fall.trough + 1] = 0
     rises = np.cumsum(changes)
     last_level: float = levels[-1]
-    last_rise: float = rises[-1]
-    return last_level + (rises - last_rise)
+    total_rise: float = rises[-1]
+    return last_level + (rises - total_rise)

@@ -186,8 +186,8 @@ def has_recurring_jump(values: Floats, period: int, shorter_period: int = 1, alp
         # The upper tail of the binomial distribution is an incomplete beta function.
         tails = betainc(highest_count, cycles_per_phase - highest_count + 1, rates)
         is_possible = cycles_per_phase >= highest_count
-        probability: float = np.where(is_possible, tails, 0.0).sum()
-        if len(jump_masks) * probability < alpha:
+        probability_bound: float = np.where(is_possible, tails, 0.0).sum()
+        if len(jump_masks) * probability_bound < alpha:
             return True
     return False
 

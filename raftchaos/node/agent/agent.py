@@ -458,7 +458,7 @@ class Agent:
         targets: tuple[str, ...] = ()
         if step is not None:
             try:
-                targets = await self._executor.resolve(step)
+                targets = await self._executor.resolve(step, is_poll=self._target_was_replaced(run))
             # Unless the request is postponed below, it is sent without targets. The cluster then checks its node
             # registry and reports the problem.
             except RaftchaosError as error:
@@ -489,12 +489,12 @@ class Agent:
         also helps if the step targets pods, because the leader repeats its pod lookup if no run starts on the pods that
         it found.
         """
+        return step.retarget and (self._target_was_replaced(run) or bool(step.pods))
+
+    def _target_was_replaced(self, run: RunId) -> bool:
         state = self._peer.state
         runs = state.redirects_of(run.task) if run.is_redirect else state.runs_of(run.task)
-        target_was_replaced = any(
-            other.id.step == run.step and other.reason == early_end_reasons.TARGET_REPLACED for other in runs
-        )
-        return step.retarget and (target_was_replaced or bool(step.pods))
+        return any(other.id.step == run.step and other.reason == early_end_reasons.TARGET_REPLACED for other in runs)
 
     async def _report(self, run: RunId, command: RunActive | RunFinished) -> bool:
         """Send a report to the cluster, and return whether the cluster answered."""

@@ -18,9 +18,9 @@ from typing import TypeVar
 from msgspec import structs
 
 from raftchaos.common import limits
-from raftchaos.common.errors import FaultRefused, ProxyUnavailable, RaftchaosError, Refused
+from raftchaos.common.errors import FaultRefused, ProxyUnavailable, RaftchaosError
 from raftchaos.common.system.clock import Clock
-from raftchaos.measurements.merging import merge_totals
+from raftchaos.measurements.merging import merge_totals, subtract_totals
 from raftchaos.measurements.traffic_totals import TrafficTotals
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.inherited import InheritedProcess
@@ -46,6 +46,8 @@ class DrainingProcess:
         self.effects: dict[str, Effects] = {}
         self.stats: dict[str, ProxyStatistics] = {}
         self.traffic = TrafficTotals()
+        """The traffic since the first report after the last reset."""
+        self._earlier_traffic: TrafficTotals | None = None
         self._client = process.client
         self._clock = clock
         self._cpu_ticks = self.handle.cpu_ticks()
@@ -82,11 +84,16 @@ class DrainingProcess:
             self.effects = effects
             self.stats = stats
 
-    async def reset_totals(self) -> None:
-        """Begin the traffic totals at zero. Raises ProxyUnavailable."""
-        with contextlib.suppress(Refused):  # Release 0.4.0 lacks the operation.
-            await self.call(ProxyClient.reset_totals)
-            self.traffic = TrafficTotals()
+    def store_traffic(self, reported: TrafficTotals) -> None:
+        """Update `traffic` from the totals that the process has reported."""
+        if self._earlier_traffic is None:
+            self._earlier_traffic = reported
+        self.traffic = subtract_totals(reported, self._earlier_traffic)
+
+    def reset_traffic(self) -> None:
+        """Begin `traffic` at zero. The process is not asked, because it may hang, or be of a release that cannot."""
+        self._earlier_traffic = None
+        self.traffic = TrafficTotals()
 
     @property
     def is_hung(self) -> bool:
@@ -142,7 +149,7 @@ class DrainingProcesses:
             log.warning("the draining proxy process %d has exited, which closed its connections", pid)
             await self._end(process, gracefully=False)
             return None
-        process.traffic = TrafficTotals.from_builtins(telemetry.traffic)
+        process.store_traffic(TrafficTotals.from_builtins(telemetry.traffic))
         if telemetry.is_drained:
             log.info("the proxy process %d of release %s has no connections left", pid, process.version)
             await self._end(process, gracefully=True)
@@ -242,11 +249,10 @@ class DrainingProcesses:
             for name, stats in stats_by_proxy.items()
         }
 
-    async def reset_totals(self) -> None:
+    def reset_traffic(self) -> None:
         """Begin the traffic totals of the replaced processes at zero."""
-        for process in list(self.processes):
-            with contextlib.suppress(RaftchaosError):  # The next poll kills a process that hangs.
-                await process.reset_totals()
+        for process in self.processes:
+            process.reset_traffic()
         self._ended_traffic.clear()
 
     def add_traffic(self, traffic: TrafficTotals) -> TrafficTotals:

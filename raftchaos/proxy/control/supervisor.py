@@ -137,7 +137,7 @@ class ProxySupervisor:
             await self._start_first_process()
         for process in self._draining.processes:
             await self._take_over_listeners(process)
-        if self.has_inherited_process:  # Totals that could not be reset must not read as 0 until the first ping.
+        if self.has_inherited_process:  # The traffic of a draining process counts from its first report.
             self._store_telemetry(await self._require_client().telemetry(), await self._draining.poll())
         self._task = asyncio.get_running_loop().create_task(self._run())
 
@@ -235,7 +235,7 @@ class ProxySupervisor:
             try:
                 await self._start_process()
                 self.restarts += 1
-                await self._draining.reset_totals()
+                self._draining.reset_traffic()
                 self._own_traffic = TrafficTotals().to_builtins()
             except RaftchaosError as error:
                 log.error("cannot restart the proxy process: %s", error)
@@ -321,7 +321,6 @@ class ProxySupervisor:
             self.has_inherited_process = True
             self._draining.processes.append(process)
             await process.call(lambda client: client.set_faults(()))
-            await process.reset_totals()
             await process.refresh()
 
     async def _take_over_listeners(self, process: DrainingProcess) -> None:

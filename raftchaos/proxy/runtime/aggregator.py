@@ -1,7 +1,7 @@
 """Aggregates the counters of all proxies into one traffic bucket per second.
 
 A traffic bucket (`raftchaos.measurements.traffic_bucket`) holds the request counts, errors and latency histograms of
-one second. The aggregator also keeps running totals since the start of the process. Buckets and totals both limit the
+one second. The aggregator also keeps running totals since their last reset. Buckets and totals both limit the
 number of distinct names, such as those of endpoints, and count the rest as `OTHER`.
 
 A bucket counts these events: requests, connections that switch protocols, and actions of faults. It counts them by
@@ -54,7 +54,7 @@ class TrafficAggregator:
         self._previous_effects: dict[str, Effects] = {}
         self._fault_types: dict[str, str] = {}
         self.traffic = TrafficTotals()
-        """The totals of all buckets so far."""
+        """The totals of all buckets since the start or `reset_totals`."""
         # For each endpoint in `traffic.affected_by_endpoint`, the last second in which a fault affected it.
         self._last_affected_at: dict[str, int] = {}
         self._operation_last_seen_at: dict[tuple[str, str], int] = {}  # The key is the proxy and the operation's name.

@@ -226,9 +226,11 @@ def test_no_name_that_a_proxy_takes_from_its_traffic_has_a_value_from_the_enviro
     assert b'endpoint="GET /probe/***"' in outputs["/metrics"]
     assert b'operation="***"' in outputs["/metrics"]
 
-    # The proxy process and its totals outlive the main process, and the next one does not know the value.
+    # The proxy process outlives the main process, and the next one does not know the value.
     peer.kill()
     wait_until(peer.start(extra=cluster.extra).ready, 60, "the peer is ready again")
+    with urllib.request.urlopen(f"http://127.0.0.1:{shop.ports['node-1']}/", timeout=10) as response:
+        assert response.status == 200
     wait_until(lambda: re.search(rb'status\w*="2xx"} [1-9]', read_outputs()["/metrics"]), 30, "it has the totals", 1)
     assert peer.stop() == 0
     recordings = [file.read_bytes() for file in peer.data.rglob("*") if file.is_file() and file.parent.name != "raft"]

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 
 import msgspec
 
 from raftchaos.common import limits
+from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.measurements.call_log import CallLog, CallSlot
-from raftchaos.measurements.merging import BucketMerger, merge_buckets
+from raftchaos.measurements.merging import BucketMerger, merge_buckets, merge_totals, subtract_totals
+from raftchaos.measurements.operations import Operation, merge_operations
 from raftchaos.measurements.traffic_bucket import OTHER, TrafficBucket
+from raftchaos.measurements.traffic_totals import TrafficTotals
 from raftchaos.proxy.runtime.aggregator import TrafficAggregator
 
 Request = tuple[str, str, int, float]
@@ -77,3 +81,27 @@ def test_each_second_has_one_bucket_and_no_request_is_lost() -> None:
     assert requests_by_second(merger.merge([one_request(101), one_request(102)])) == [(101, 2), (102, 1)]
     merger.add_others([one_request(102), one_request(103)])
     assert requests_by_second(merger.merge([one_request(103)])) == [(103, 3)]
+
+
+def totals_of(requests: Iterable[Request]) -> TrafficTotals:
+    """Return the totals of a process that has relayed these requests, and an operation named after each endpoint."""
+    aggregator = TrafficAggregator()
+    operations = []
+    for proxy, endpoint, status, seconds in requests:
+        aggregator.counters_for(proxy).record_request_line(endpoint.encode(), status, seconds)
+        latencies = LogHistogram()
+        latencies.add(1000 * seconds)
+        operations.append(Operation(proxy, endpoint, 1, int(status >= 500), latencies))
+    aggregator.close_second(100, {}, {})
+    affected_by_endpoint = dict(Counter(operation.name for operation in operations))
+    totals = msgspec.structs.replace(aggregator.traffic, affected_by_endpoint=affected_by_endpoint)
+    totals.operations = sorted(merge_operations(operations), key=lambda operation: operation.name)
+    return totals
+
+
+def test_the_difference_of_totals_has_only_the_later_traffic_and_its_names() -> None:
+    earlier = [("web", "GET /secret", 200, 0.5), ("web", "GET /cart", 500, 0.01), ("web", "GET /cart", 200, 0.02)]
+    later = [("web", "GET /cart", 500, 0.02), ("web", "GET /new", 404, 2.0)]
+    difference = subtract_totals(totals_of(earlier + later), totals_of(earlier))
+    assert (difference.requests, difference.protocols) == ({"4xx": 1, "5xx": 1}, {"http": 2})
+    assert merge_totals(TrafficTotals(), difference).to_builtins() == totals_of(later).to_builtins()
