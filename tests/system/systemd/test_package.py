@@ -295,6 +295,22 @@ def test_an_upgrade_from_0_4_0_is_rolled_back_as_the_guide_says(tmp_path: Path, 
         assert old_task["id"] in b.run("raftchaos task list -o json")
 
 
+def test_a_restored_peer_starts_as_the_command_advises(tmp_path: Path, package: Path) -> None:
+    start_command = "systemctl enable --now raftchaos"
+    with hosts_with_package(tmp_path, "a", package) as (a,):
+        a.run(INSTALL, "raftchaos cluster create")
+        a.run("raftchaos freeze add --from 2099-12-20 --to 2099-12-24 --reason Christmas")
+        a.run("raftchaos backup cluster.backup --strong")
+        a.run("systemctl disable --now raftchaos", "mv /var/lib/raftchaos /var/lib/lost")
+
+        addresses = f"--raft-listen 0.0.0.0:7481 --advertise {addresses_of('a')['a']}"
+        advice = a.run(f"raftchaos restore cluster.backup --data-dir /var/lib/raftchaos --name a {addresses}")
+        assert start_command in " ".join(advice.split())
+        a.run(start_command)
+        assert node_names(a) == ["a"]
+        assert "Christmas" in a.run("raftchaos freeze list")
+
+
 def test_the_rpm_is_installed_upgraded_and_removed(tmp_path: Path) -> None:
     next_rpm = next_package("rpm")
     with hosts_with_package(tmp_path, "a", built_package("rpm")) as (a,):

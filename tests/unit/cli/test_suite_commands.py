@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from raftchaos.cli.tasks import attended_suite, suite_watcher
-from raftchaos.cli.views.suite import describe_progress
+from raftchaos.cli.views.suite import describe_progress, submission_parts
 from raftchaos.client.api_client import Client
 from raftchaos.experiments.suites import StopReason
 from raftchaos.experiments.table_cells import CellPosition, FaultKind
@@ -187,6 +187,15 @@ def test_the_progress_counts_the_cells_and_names_restarts_and_repetitions() -> N
         "Restarting shop, which shop-db-down has left broken",
         "Trying again: shop-db-slow",
     ]
+
+
+def test_a_detached_run_says_for_which_run_it_waits() -> None:
+    cluster = SuiteCluster()
+    cluster.begin(suite_of("shop-db-slow"))
+    cluster.begin(suite_of("shop-db-down", name="second"), "second-1")
+    notice = f"Waiting for the run {RUN}, since only one suite runs at a time."
+    assert notice in submission_parts(cluster.view("second-1"))
+    assert not any("Waiting" in line for line in submission_parts(cluster.view(RUN)))
 
 
 async def test_the_plan_says_that_an_instance_is_cut_off(ask: AsyncCliRunner, folder: Path) -> None:
