@@ -482,7 +482,7 @@ ADVICE: Final = (
     Advice(
         name="mikro-orm",
         libraries=(MIKRO_ORM,),
-        problems=(Problem.TRANSACTION_RETRY,),
+        problems=(Problem.IGNORED_WRITE_ERROR,),  # The scan sees a success without the write, and no second attempt.
         text="In MikroORM, a second `flush()` after a failed one can resolve without writing anything. Repeat the "
         "whole work on a new `em.fork()`.",
         snippet="""

@@ -80,7 +80,7 @@ class DataService:
     unfixed: tuple[str, ...] = ()
     """The checks that it fails both before and after the advice, which does not claim to help with them."""
     only_check: str | None = None
-    """The check to which its scans are limited, because it is not written to pass the others."""
+    """The check to which its scans are limited, besides `check`, because it is not written to pass the others."""
     workload: Workload = Workload.NO_BODY
     protocol: CallProtocol | None = None
     """The protocol of its database, if that is not the first of the `protocols` of its advice."""
@@ -115,6 +115,8 @@ class DataService:
         if not self.advice:
             command.append(f"REPAIRED={int(repaired)}")
         checks = [f"--check={self.only_check}", *_WITHOUT_OBSERVERS] if self.only_check else []
+        if self.only_check and self.check not in (None, self.only_check):
+            checks.append(f"--check={self.check}")
         if self.only_check == "unsafe_retry":
             checks.append("--skip-check=unsafe_retry.crash")  # These samples are not written to survive a crash.
         return [*checks, *self._request_options(port), "--", *command, *self._build(program), self.name]
@@ -435,7 +437,7 @@ SERVICES = (
     ),
     DataService(
         "mikro-orm",
-        "transaction_conflict",
+        "swallowed_error",
         "mikro_orm_second_flush.js",
         advice="mikro-orm",
         only_check="transaction_conflict",
