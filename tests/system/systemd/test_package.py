@@ -306,7 +306,7 @@ def test_a_restored_peer_starts_as_the_command_advises(tmp_path: Path, package: 
         addresses = f"--raft-listen 0.0.0.0:7481 --advertise {addresses_of('a')['a']}"
         advice = a.run(f"raftchaos restore cluster.backup --data-dir /var/lib/raftchaos --name a {addresses}")
         assert start_command in " ".join(advice.split())
-        a.run(start_command)
+        a.run(start_command, "raftchaos status --wait")
         assert node_names(a) == ["a"]
         assert "Christmas" in a.run("raftchaos freeze list")
 
