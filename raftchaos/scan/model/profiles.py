@@ -592,7 +592,7 @@ def _regular_call(
     """
 
     def exceeds_background(counts: Iterable[int], idle_count: int) -> bool:
-        return min(counts) > int(_RATE_MARGIN * idle_count * window_share)
+        return min(counts) > _explained_by_background(idle_count, window_share)
 
     # Most pollers repeat the same content, which tells their calls from the request's calls of the same name.
     digest_counts = [Counter(call.digest for call in calls) for calls in calls_per_send]
@@ -618,6 +618,16 @@ def _regular_call(
         max_repetitions=max(max(Counter(call.digest for call in calls).values()) for calls in candidates),
         stable_digests=stable_digests,
     )
+
+
+def _explained_by_background(idle_count: int, window_share: float) -> int:
+    """Return the most calls in every send that a poller explains. `_regular_call` describes the arguments."""
+    by_rate = int(_RATE_MARGIN * idle_count * window_share)
+    # The idle time may have ended just before the poller's next call.
+    whole_periods = int((idle_count + 1) * window_share)
+    if idle_count == 0 or whole_periods == 0:
+        return by_rate
+    return max(by_rate, whole_periods + 1)  # A window can have a call at both ends of its periods.
 
 
 def group_by_key(calls: Iterable[Call]) -> dict[CallKey, list[Call]]:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.model.profiles import MAX_SENDS, Background, has_enough_samples, learn_profile, needs_another_send
 from raftchaos.scan.planning.faults import fault_at
@@ -34,6 +36,18 @@ def test_a_fast_poller_is_not_attributed():
     profile = learn([[poll, QUERY, poll]] * 4, idle_calls=[poll] * 15)
     assert counts(profile) == {"SELECT carts": 1}
     assert not profile.may_use("redis")
+
+
+@pytest.mark.parametrize("period", [0.05, 0.13, 0.26, 0.3, 0.4, 0.49])
+def test_a_poller_is_not_attributed_even_in_its_worst_phase(period):
+    """The idle time has as few of its calls as possible, and each send has as many as possible."""
+    window_seconds = 0.5
+    idle_seconds = 1.03
+    poll = call("redis", "GET", digest="queue")
+    calls = [poll] * (int(window_seconds / period) + 1)
+    send = replace(sample([*calls, QUERY]), responded_at=0.4, watched_until=window_seconds)
+    idle = Background((poll,) * int(idle_seconds / period), idle_seconds)
+    assert counts(learn_profile(CART, [send] * 4, idle)) == {"SELECT carts": 1}
 
 
 def test_a_poller_whose_content_varies_is_recognized_by_its_rate():
