@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -30,11 +30,15 @@ class Deployment:
     ports: dict[str, int]
     folder: Path
 
-    def scan(self, *options: str, repaired: bool, name: str | None = None) -> ScanResult:
+    def scan(
+        self, *options: str, repaired: bool, name: str | None = None, may_stay_broken: Collection[str] = ()
+    ) -> ScanResult:
         """Scan all requests of the shop, which the scan starts."""
         command = shop_command(self.shop.language, self.ports, repaired=repaired)
         urls = command.url_options(self.shop.requests)
-        return run_scan(self.folder, *options, *urls, "--", *command.arguments, name=name)
+        return run_scan(
+            self.folder, *options, *urls, "--", *command.arguments, name=name, may_stay_broken=may_stay_broken
+        )
 
 
 @pytest.fixture(params=[name if name == "python" else pytest.param(name, marks=pytest.mark.release) for name in SHOPS])
@@ -52,9 +56,10 @@ def test_a_weak_shop_has_exactly_the_planted_findings(deployment: Deployment, re
 
     assert find_mistakes(result, shop.weaknesses) == []
     if replays_findings:
+        broken = [weakness.request for weakness in shop.weaknesses if weakness.check == "recovery" and weakness.request]
         for finding in result.findings:
             replay = f"--replay={finding.replay}"
-            replayed = deployment.scan(replay, repaired=False)
+            replayed = deployment.scan(replay, repaired=False, may_stay_broken=broken)
             assert [each.fingerprint for each in replayed.findings] == [finding.fingerprint]
             assert not deployment.scan(replay, repaired=True).findings
 

@@ -93,7 +93,7 @@ _GAPS: Final = {
         "the service kept refusing a request", "Remove the cause of that refusal, and scan again"
     ),
     Gap.UNEXPLAINED_DAMAGE: Explanation(
-        "the service broke, but not again in the same trial", "Scan the requests one at a time"
+        "the service broke, and no finding says why", "Scan the requests one at a time"
     ),
     Gap.BATCH_JOB_FAILS: Explanation(
         "the batch job no longer worked without faults", "Remove what a failed run has left behind"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 import msgspec
@@ -30,6 +30,7 @@ def run_scan(
     timeout_seconds: float | None = SCAN_TIMEOUT_SECONDS,
     is_inconclusive: bool = False,
     name: str | None = None,
+    may_stay_broken: Collection[str] = (),
 ) -> ScanResult:
     """Run `raftchaos scan` in a folder, and assert that it completes with the exit code of its findings.
 
@@ -39,6 +40,7 @@ def run_scan(
         timeout_seconds: The scan's `--timeout`, or None for its default.
         is_inconclusive: Whether the scan must end without a verdict instead.
         name: The name for `live_scan`.
+        may_stay_broken: The requests that are known not to recover. A replay of another finding does not say why.
     """
     options = ["--output=json"]
     options.append("--min-coverage=0")  # The callers assert on the cases that matter to them.
@@ -66,7 +68,10 @@ def run_scan(
         assert exit_code == _EXIT_INCONCLUSIVE
         return result
     is_ended_by_finding = bool(result.findings) and result.stopped_by is Gap.INVARIANT_BROKEN
-    assert result.is_complete or is_ended_by_finding, (
+    broken_requests = {restart.request for restart in result.restarts}
+    is_known_damage = bool(broken_requests) and broken_requests.issubset(may_stay_broken)
+    has_only_known_damage = is_known_damage and result.stopped_by is Gap.UNEXPLAINED_DAMAGE
+    assert result.is_complete or is_ended_by_finding or has_only_known_damage, (
         result.stopped_by,
         result.missed_dependencies,
         log_file.read_text(),
