@@ -57,8 +57,11 @@ class RunExecutor(Protocol):
         """
         ...
 
-    async def resolve(self, step: ResolvedStep) -> tuple[str, ...]:
+    async def resolve(self, step: ResolvedStep, *, is_poll: bool = False) -> tuple[str, ...]:
         """Return the sorted targets of a step on this node, such as `proxy:payments`.
+
+        Args:
+            is_poll: Whether the caller repeats the call until it succeeds.
 
         Raises:
             NotFound: If a target does not exist on this node.
