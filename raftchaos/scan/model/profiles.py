@@ -50,7 +50,7 @@ MAX_SENDS_AMONG_TRAFFIC: Final = 16
 _BATCH_JOB_SENDS: Final = 2
 """The number of runs of a batch job. Each takes seconds, and brings its own pools and caches, so no run is warmer."""
 _RATE_MARGIN: Final = 2.0
-"""The factor by which calls must exceed the background rate. A periodic poller never exceeds it in every send."""
+"""The factor by which calls must exceed the background rate; see `_explained_by_background`."""
 _MAX_COINCIDENCE: Final = 0.001
 """The threshold for attributing a call to a request although background traffic has it too.
 
