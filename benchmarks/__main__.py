@@ -5,8 +5,6 @@ network and process namespaces of its own, so it neither sees nor affects the re
 otherwise idle machine. The exit code is 1 if a case failed, or if its cost grew more than twelvefold.
 """
 
-from __future__ import annotations
-
 import argparse
 import datetime
 import os

@@ -5,8 +5,6 @@
 Each part is a module in `analytics_parts` that describes what it measures. `PART --help` lists its options.
 """
 
-from __future__ import annotations
-
 import importlib
 import sys
 from pathlib import Path

@@ -6,8 +6,6 @@
 Both scans of a subject use servers in containers. The exit code is 1 if their findings differ.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -12,8 +12,6 @@ time is from the peer's return (after a kill, from the new process's first respo
 everything that was committed by then.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -8,8 +8,6 @@ pipeline through the second proxy, on a new connection, with and without the fau
 of the round trips during the pipeline minus their p99 just before it.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -6,8 +6,6 @@ The disk is a tmpfs, which stays at 20 % and is then filled to 98 % at a constan
 another installation, whose peer watches the same disk. The peers are only scraped, which starts no analyst.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -7,8 +7,6 @@ minutes. A real Prometheus scrapes them. The exit code is 1 if a query of a deco
 no data for one of the peers at the end.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

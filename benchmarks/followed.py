@@ -3,8 +3,6 @@
 No sockets are involved, so these microseconds add to those of relaying the bytes.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

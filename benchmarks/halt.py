@@ -8,8 +8,6 @@ peers (`majority`). Each figure is the seconds until the last fault is gone, as 
 proxies show it. After the loss of the majority, the three-second lease has to expire first.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import ctypes

@@ -7,8 +7,6 @@ Three voters and one observer are real peers with TLS. The other nodes are stand
 it does not run or follow on all of its nodes, or if there is an election. It takes about five minutes.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

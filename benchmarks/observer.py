@@ -4,8 +4,6 @@ Each request makes one call to a dependency. Run it as root. The host is a new n
 all processes of the machine. The kernel's time for copying packets is part of the time of the programs that send them.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """The CPU time, the memory and the priority of the processes that a benchmark measures."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Measure whether a busy proxy delays Raft, with three real peers and a load through the leader's proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """The routes to the service that the proxy benchmark compares: direct, raftchaos and other proxies."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

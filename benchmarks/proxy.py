@@ -21,8 +21,6 @@ run takes eight minutes; `--only` selects measurements by words in their names.
 Finally, three real peers are monitored while 1000 connections send requests through the leader's proxy.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

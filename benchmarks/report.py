@@ -1,7 +1,5 @@
 """Shared helpers of the benchmarks: quantiles, the machine's load, and output formatting."""
 
-from __future__ import annotations
-
 import json
 import os
 import statistics

@@ -3,8 +3,6 @@
 It needs PostgreSQL and MariaDB. For MySQL, it installs the server with micromamba.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

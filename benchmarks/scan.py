@@ -12,8 +12,6 @@ too much on the machine's load. CPU times are comparable only on similar machine
 before you make your change.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from functools import partial

@@ -1,7 +1,5 @@
 """A service with light traffic whose rate and latency have a season of five minutes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -6,8 +6,6 @@ PATH is `toxiproxy-server`. Times are medians in milliseconds, as a client on on
 covers all processes of the server. As root, `--first` gives the client and the servers real-time priority.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -1,7 +1,5 @@
 """The traffic of the proxy benchmark: a service, closed-loop clients and bulk transfers, on uvloop."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

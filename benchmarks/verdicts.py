@@ -6,8 +6,6 @@ It runs `verdicts/evaluation/expectations.py` on simulated traffic, with the exp
 fail.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable, Iterator

@@ -2,7 +2,7 @@
 
 A command parses its options, calls the package whose job it is or the API of a peer, and prints the result, as a table
 for people or as JSON or YAML for programs. Results go to stdout; progress, notes and errors go to stderr.
-Modules defer slow imports to the functions that need them, because imports take most of the time of a short command.
+Slow imports are lazy, because imports take most of the time of a short command.
 
 - `main` is the root group. It loads commands on demand and turns errors into exit codes.
 - `commands` has one module for each top-level command, and `views` formats their output.
@@ -19,6 +19,9 @@ points to that folder, so the files are imported, checked and installed as the s
 
 import gc
 import sys
+
+lazy from raftchaos.cli.main import run_and_exit
+lazy from raftchaos.peer.lifecycle.stop_signals import defer_signals
 
 EXIT_INTERRUPTED = 130
 """The exit code after Ctrl-C. Shells report it as 128 + SIGINT."""
@@ -40,8 +43,6 @@ def defer_signals_of_peer() -> None:
     They would otherwise end it during its imports, and leave running the proxies that it was about to take over.
     """
     if sys.argv[1:2] == ["peer"]:
-        from raftchaos.peer.lifecycle.stop_signals import defer_signals
-
         defer_signals()
 
 
@@ -56,8 +57,6 @@ def start() -> int:
     defer_signals_of_peer()
     reduce_garbage_collection()
     try:
-        from raftchaos.cli.main import run_and_exit
-
         run_and_exit()
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED

@@ -1,7 +1,5 @@
 """The program of `raftchaos exec`, run in the foreground as if the user had started it directly."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import resource
@@ -20,6 +18,9 @@ from raftchaos.capture.untouched import OVERRIDABLE_REASONS, UntouchedReason, de
 from raftchaos.cli.compose_options import STEP_DESCRIPTIONS
 from raftchaos.cli.signals import SIGNAL_EXIT_BASE, cancel_on_signal
 from raftchaos.client.api_client import Client
+lazy from raftchaos.capture.compose.project import Project
+lazy from raftchaos.capture.compose.session import ComposeCapture
+lazy from raftchaos.capture.compose.volumes import VolumePolicy
 
 _UNREMARKABLE_REASONS: Final = (UntouchedReason.OWN_PROCESS, UntouchedReason.RAFTCHAOS)
 
@@ -49,9 +50,6 @@ async def run_compose_service(
     client: Client, options: ComposeOptions, hosts: Sequence[str], ca_files: Sequence[Path]
 ) -> int:
     """Run a Compose service under capture until a signal arrives or it exits for good, and return its exit code."""
-    from raftchaos.capture.compose.project import Project
-    from raftchaos.capture.compose.session import ComposeCapture
-    from raftchaos.capture.compose.volumes import VolumePolicy
 
     async def run() -> int:
         proxies = client.temporary_proxies()

@@ -3,10 +3,8 @@
 A task's ID begins with the experiment's name. Most names are fetched from a peer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 lazy import asyncio
 
 import click
@@ -14,9 +12,9 @@ import click
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
 from raftchaos.common.network.address import AUTO_PEER
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
+lazy from raftchaos.cli.peers.connection import call_peer
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.faults.spec.registry import FAULTS
 
 _COMPLETION_TIMEOUT_SECONDS: Final = 1.5
 """The longest time that the user has to wait after pressing Tab."""
@@ -68,8 +66,6 @@ def _completer(fetch_names: Callable[[Client], Awaitable[Iterable[str]]]) -> Cal
     """
 
     def complete(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-        from raftchaos.cli.peers.connection import call_peer
-
         async def request(client: Client) -> Iterable[str]:
             async with asyncio.timeout(_COMPLETION_TIMEOUT_SECONDS):
                 return await fetch_names(client)
@@ -97,8 +93,6 @@ async def _proxy_names(client: Client) -> list[str]:
 
 def complete_fault_type(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
     """Complete the name of a fault type, without calling a peer."""
-    from raftchaos.faults.spec.registry import FAULTS
-
     return [name for name in FAULTS if name.startswith(incomplete)]
 
 

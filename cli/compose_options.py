@@ -1,7 +1,5 @@
 """The options that select a Docker Compose service, which `scan`, `exec`, `init` and `doctor` share."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Sequence
 from typing import Final

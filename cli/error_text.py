@@ -1,7 +1,5 @@
 """The formatting of errors. An error is shown as one line: the problem, followed by a hint on what to do next."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Reading the files that a command names, with hints about wrong paths."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os
@@ -9,7 +7,8 @@ import shlex
 import stat
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import difflib
 
 import click
 
@@ -20,9 +19,11 @@ from raftchaos.common.errors import InvalidDocument, RaftchaosError, UsageError
 from raftchaos.common.hints import DidYouMean, Hint, RunCommand
 from raftchaos.common.system.files import read_bytes
 from raftchaos.experiments.files.folder import API_GROUP_MARKER, DOCUMENT_SUFFIXES, SkipReason, read_folder
-
-if TYPE_CHECKING:
-    from raftchaos.experiments.validation.loader import Document
+lazy from raftchaos.experiments.files.loading import find_weak_probes, load_user_files
+lazy from raftchaos.experiments.validation.document import top_level_experiments
+lazy from raftchaos.experiments.validation.loader import Document
+lazy from raftchaos.node.config import read_config
+lazy from raftchaos.onboarding.suite_document import folder_suite
 
 _SKIP_REASONS = {
     SkipReason.OTHER_DOCUMENT: "which has neither the apiVersion nor the kind of a raftchaos document",
@@ -66,8 +67,6 @@ def read_documents(
         UsageError: Some files cannot be read, or a setting matches no variable. The message lists all unreadable files.
         InvalidDocument: The documents are invalid. The error lists the problems of all files.
     """
-    from raftchaos.experiments.files.loading import find_weak_probes, load_user_files
-
     values = _parse_settings(settings)
     texts = _read_texts(files)
     try:
@@ -82,8 +81,6 @@ def read_documents(
 
 def _reject_peer_config(texts: Iterable[tuple[str, bytes]]) -> None:
     """Raise `UsageError` if a file is a peer's configuration, which `raftchaos init` writes beside the experiments."""
-    from raftchaos.node.config import read_config
-
     for file in (Path(name) for name, text in texts if API_GROUP_MARKER not in text):
         try:
             peer_config = file.is_file() and read_config(file)
@@ -109,15 +106,11 @@ def _parse_settings(settings: Sequence[str]) -> dict[str, str]:
 
 def experiments_of(documents: Sequence[Document]) -> list[Document]:
     """Return the experiments to run, which are those that no other experiment uses as a step."""
-    from raftchaos.experiments.validation.document import top_level_experiments
-
     return top_level_experiments(documents)
 
 
 def suite_of(files: Sequence[Path], documents: Sequence[Document]) -> dict[str, Any]:
     """Return the ChaosSuite that contains the documents which were read from these paths."""
-    from raftchaos.onboarding.suite_document import folder_suite
-
     folders = [path for path in files if path.is_dir()]
     return folder_suite(folders[0] if len(folders) == 1 else None, documents)
 
@@ -178,8 +171,6 @@ def _missing_file_hint(missing: Path) -> Hint:
     folder. Otherwise it suggests a file with a similar name, from the folder of the missing path or from the folder in
     which `raftchaos init` writes experiments.
     """
-    import difflib
-
     existing_files = [
         Path(argument)
         for argument in typed_arguments()

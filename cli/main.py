@@ -3,8 +3,6 @@
 Commands are imported on first use, so that `raftchaos --help` imports little more than click.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys
@@ -35,6 +33,17 @@ from raftchaos._version import VERSION
 from raftchaos.cli.error_text import complete_hint, format_error, usage_error
 from raftchaos.common.errors import HostEnvironmentError, InvalidDocument, RaftchaosError, UsageError
 from raftchaos.common.hints import DidYouMean, Hint, RunCommand
+lazy from raftchaos.cli.views.output import (
+    OutputClosedError,
+    OutputFailedError,
+    SanitizedStream,
+    find_command,
+    print_note,
+    quoted_command,
+    show,
+    typed_command,
+)
+lazy from raftchaos.common.schema.errors import spelling_hint
 
 EXIT_OUTPUT_CLOSED = 141  # Shells report 128 + SIGPIPE when the reader of a program's output has exited.
 
@@ -124,8 +133,6 @@ class LazyGroup(click.Group):
 
     def invoke(self, ctx: click.Context) -> object:
         """Invoke the subcommand. After an invalid document or an interrupted `raftchaos run`, suggest a rerun."""
-        from raftchaos.cli.views.output import print_note, quoted_command, typed_command
-
         try:
             return super().invoke(ctx)
         except KeyboardInterrupt:  # While an experiment is running, `raftchaos run` handles Ctrl-C itself.
@@ -146,8 +153,6 @@ class LazyGroup(click.Group):
 
 def _unknown_command_hint(word: str) -> Hint:
     """Suggest a command for `word`: a synonym, a subcommand typed without its group, or a similar spelling."""
-    from raftchaos.common.schema.errors import spelling_hint
-
     if word in COMMAND_SYNONYMS:
         return COMMAND_SYNONYMS[word]
     context = click.Context(cli)
@@ -194,8 +199,6 @@ def run_and_exit() -> NoReturn:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code. User errors are printed on stderr, without a traceback."""
-    from raftchaos.cli.views.output import SanitizedStream
-
     args = list(sys.argv[1:] if argv is None else argv)
     if args[:1] == ["help"]:
         args = [*args[1:], "--help"]
@@ -211,8 +214,6 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _run_and_report(args: list[str]) -> int:
     """Run a command, report its errors, and return its exit code."""
-    from raftchaos.cli.views.output import OutputClosedError, OutputFailedError, find_command
-
     try:
         try:
             return _run_command(args)
@@ -232,8 +233,6 @@ def _run_and_report(args: list[str]) -> int:
 
 def _run_command(args: list[str]) -> int:
     """Run a command and return its exit code. Errors of click and of file access become `RaftchaosError`."""
-    from raftchaos.cli.views.output import OutputFailedError
-
     try:
         code = cli.main(args, prog_name="raftchaos", standalone_mode=False, obj=tuple(args))
         if sys.stdout is not None:
@@ -262,8 +261,6 @@ def _is_stdout_error(error: OSError) -> bool:
 
     That is the case if it was raised in this module, in the output module, or in click (which writes only to stdout).
     """
-    from raftchaos.cli.views.output import SanitizedStream
-
     innermost_traceback = error.__traceback__
     if innermost_traceback is None:
         return False
@@ -281,8 +278,6 @@ def _discard_stdout() -> None:
 
 def report_error(error: RaftchaosError, *, output: str) -> int:
     """Print an error on stderr and return its exit code. For JSON or YAML output, also print it on stdout."""
-    from raftchaos.cli.views.output import show
-
     # If stderr is unusable, the exit code and stdout still report the error.
     with contextlib.suppress(OSError):
         print(f"error: {format_error(error.message, error.hint)}", file=sys.stderr, flush=True)

@@ -1,7 +1,5 @@
 """The options, parameter types and group class that many commands share."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re
@@ -14,6 +12,7 @@ import click
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.address import AUTO_PEER, HTTP_PREFIX, PEER_VARIABLE
+lazy from raftchaos.common.schema.errors import spelling_hint
 
 _SECONDS_PER_UNIT: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86_400.0}
 _DURATION_PART: Final = re.compile(r"(\d{1,9}(?:\.\d{1,9})?) ?([a-z]+|$)")
@@ -66,8 +65,6 @@ class CommandGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Resolve the subcommand, raising `UsageError` with a spelling hint if it does not exist."""
         if args and not args[0].startswith("-") and self.get_command(ctx, args[0]) is None:
-            from raftchaos.common.schema.errors import spelling_hint  # Imported late, so that commands start faster.
-
             raise UsageError(f"there is no command {args[0]!r}", hint=spelling_hint(args[0], self.commands))
         return super().resolve_command(ctx, args)
 

@@ -1,7 +1,5 @@
 """Read the password with which `init` or a scan logs in to the user's service."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,20 +1,17 @@
 """Checks and writes the report files that a command was asked for. Both halves use it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import add_peer_option, sanitize
 from raftchaos.common.errors import UsageError
 from raftchaos.reports.formats import format_for_path
-
-if TYPE_CHECKING:
-    from raftchaos.client.messages.suites import SuiteRunView
-    from raftchaos.verdicts.report.junit import MissingReport
-    from raftchaos.verdicts.results.report import TaskReport
+lazy from raftchaos.client.messages.suites import SuiteRunView
+lazy from raftchaos.dependency_table.formats import render_suite_run
+lazy from raftchaos.verdicts.report import render_reports
+lazy from raftchaos.verdicts.report.junit import MissingReport
+lazy from raftchaos.verdicts.results.report import TaskReport
 
 REPORTS_HELP = "its format follows from the name: .html, .md, .xml (JUnit), .json. May be given several times."
 
@@ -31,8 +28,6 @@ def check_report(file: Path, report_format: str | None = None) -> None:
 
 def report_text(reports: Sequence[TaskReport | MissingReport], report_format: str) -> str:
     """Render reports in the given format. In Markdown, suggested commands get the current `--peer` option."""
-    from raftchaos.verdicts.report import render_reports
-
     text = render_reports(*reports, form=report_format)
     return add_peer_option(text) if report_format == "markdown" else text
 
@@ -47,8 +42,6 @@ def write_reports(reports: Sequence[TaskReport | MissingReport], file: Path, rep
 
 def write_suite_report(view: SuiteRunView, reports: Sequence[TaskReport], file: Path) -> None:
     """Write the table of a suite run, followed by these reports of its tasks."""
-    from raftchaos.dependency_table.formats import render_suite_run
-
     report_format = format_for_path(file)
     text = render_suite_run(view, report_format, reports)
     write_report_file(add_peer_option(text) if report_format == "markdown" else text, file)

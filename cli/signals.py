@@ -1,7 +1,5 @@
 """Turns the signals that end a command into a cancellation or an exception, so that the command can clean up."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Parsing of the options that hold a time or a span of time."""
 
-from __future__ import annotations
-
 import math
 import re
 import time

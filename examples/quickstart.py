@@ -3,8 +3,6 @@
 Usage: python examples/quickstart.py
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -6,8 +6,6 @@ The faults come from raftchaos's pytest plug-in; see docs/guides/extend.md.
     REDIS=127.0.0.1:6379 POSTGRES=127.0.0.1:5432 PGUSER=shop PGPASSWORD=... pytest examples/test_shop.py
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -16,15 +16,11 @@ To use raftchaos from Python, start with one of these:
 `docs/explanations/architecture.md` is the map of the packages, and `raftchaos/GLOSSARY.md` defines the terms.
 """
 
-from typing import TYPE_CHECKING, Any
-
 from raftchaos._version import VERSION as __version__
-
-if TYPE_CHECKING:
-    from raftchaos.analytics.engine import AdvancedAnalyticsEngine
-    from raftchaos.analytics.recording.store import ChaosAnalytics
-    from raftchaos.client.api_client import Client
-    from raftchaos.coordinator import DistributedCoordinator, OrchestratedScenario, ScenarioStep
+lazy from raftchaos.analytics.engine import AdvancedAnalyticsEngine
+lazy from raftchaos.analytics.recording.store import ChaosAnalytics
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.coordinator import DistributedCoordinator, OrchestratedScenario, ScenarioStep
 
 __all__ = [
     "AdvancedAnalyticsEngine",
@@ -35,21 +31,3 @@ __all__ = [
     "ScenarioStep",
     "__version__",
 ]
-
-_LAZY_IMPORTS = {
-    "AdvancedAnalyticsEngine": "raftchaos.analytics.engine",
-    "ChaosAnalytics": "raftchaos.analytics.recording.store",
-    "Client": "raftchaos.client.api_client",
-    "DistributedCoordinator": "raftchaos.coordinator",
-    "OrchestratedScenario": "raftchaos.coordinator",
-    "ScenarioStep": "raftchaos.coordinator",
-}
-
-
-def __getattr__(name: str) -> Any:
-    """Import a public class on first use, so that `raftchaos --help` starts quickly."""
-    if name in _LAZY_IMPORTS:
-        import importlib
-
-        return getattr(importlib.import_module(_LAZY_IMPORTS[name]), name)
-    raise AttributeError(f"module 'raftchaos' has no attribute {name!r}")

@@ -10,8 +10,6 @@ stops the cluster's servers, called peers, as child processes. An experiment is 
 `ChaosOrchestration`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from dataclasses import dataclass, field

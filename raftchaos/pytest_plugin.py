@@ -1,18 +1,20 @@
 """The pytest plug-in; see docs/guides/extend.md.
 
-pytest loads this module in every environment where raftchaos is installed, so it imports only pytest at the top level.
+pytest loads this module in every environment where raftchaos is installed, so all other imports are lazy.
 """
-
-from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import pytest
 
-if TYPE_CHECKING:
-    from raftchaos.testing.chaos import Chaos
+lazy from raftchaos.testing.chaos import Chaos
+lazy from raftchaos.testing.shared_peer import join_shared_peer
+
+
+def __dir__() -> list[str]:
+    """List only the fixture. pytest reads every listed name, which would run the lazy imports."""
+    return ["raftchaos"]
 
 
 @pytest.fixture(scope="session")
@@ -23,9 +25,6 @@ def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFact
     """
     if sys.platform == "win32":
         pytest.skip("raftchaos does not run on Windows itself; run these tests in WSL")
-    from raftchaos.testing.chaos import Chaos
-    from raftchaos.testing.shared_peer import join_shared_peer
-
     folder = tmp_path_factory.getbasetemp()
     if hasattr(pytestconfig, "workerinput"):
         # The workers of pytest-xdist share the parent of their temporary directories.

@@ -1,7 +1,5 @@
 """Configuration that all tests share. A test whose prerequisite is missing is skipped, or fails in CI."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import logging

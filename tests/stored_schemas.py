@@ -9,8 +9,6 @@ means the same. Lines may not change or disappear: this program refuses such a c
 Types are described by their structure, so renaming a class changes nothing unless its name is stored.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

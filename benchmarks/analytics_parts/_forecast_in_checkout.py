@@ -3,12 +3,13 @@
 It reads a pickled list of (history, step, horizon), and writes the pickled forecasts and their CPU seconds.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 import time
 from pathlib import Path
+
+lazy from raftchaos.analytics.forecasts.model import fit_model
+lazy from raftchaos.analytics.series import Floats, Series
 
 
 def main(checkout: Path) -> None:
@@ -16,8 +17,6 @@ def main(checkout: Path) -> None:
     if not (checkout / "raftchaos").is_dir():
         sys.exit(f"found no package raftchaos in {checkout}, expected a checkout of this project")
     sys.path[0] = str(checkout)
-    from raftchaos.analytics.forecasts.model import fit_model
-    from raftchaos.analytics.series import Floats, Series
 
     def forecast(history: Floats, step: float, horizon: int) -> tuple[Floats, ...]:
         prediction = fit_model(Series.regular(0.0, step, history), horizon).predict(horizon)

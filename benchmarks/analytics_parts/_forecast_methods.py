@@ -1,13 +1,16 @@
 """The compared forecasting methods, each a function from a history to a mean and intervals."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable
 from dataclasses import dataclass
 
 import numpy as np
 from numpy.typing import NDArray
+lazy from pmdarima import auto_arima as search
+lazy from statsforecast.models import AutoARIMA, AutoETS, SeasonalNaive
+
+lazy from raftchaos.analytics.forecasts.model import fit_model
+lazy from raftchaos.analytics.series import Series
 
 Values = NDArray[np.float64]
 # The z-scores of the central 80 % and 95 % of a normal distribution.
@@ -40,9 +43,6 @@ def raftchaos_detecting_seasons(history: Values, step: float, horizon: int) -> F
 
 
 def _raftchaos(history: Values, step: float, horizon: int, periods: tuple[int, ...] | None) -> Forecast:
-    from raftchaos.analytics.forecasts.model import fit_model
-    from raftchaos.analytics.series import Series
-
     prediction = fit_model(Series.regular(0.0, step, history), horizon, periods).predict(horizon)
     return Forecast(prediction.median, *prediction.interval(0.8), *prediction.interval(0.95))
 
@@ -54,29 +54,21 @@ def _statsforecast(model: object, history: Values, horizon: int) -> Forecast:
 
 def auto_arima(history: Values, season: int, horizon: int) -> Forecast:
     """Forecast with statsforecast's AutoARIMA."""
-    from statsforecast.models import AutoARIMA
-
     return _statsforecast(AutoARIMA(season_length=season), history, horizon)
 
 
 def auto_ets(history: Values, season: int, horizon: int) -> Forecast:
     """Forecast with statsforecast's AutoETS."""
-    from statsforecast.models import AutoETS
-
     return _statsforecast(AutoETS(season_length=season), history, horizon)
 
 
 def seasonal_naive(history: Values, season: int, horizon: int) -> Forecast:
     """Forecast the value of one season ago."""
-    from statsforecast.models import SeasonalNaive
-
     return _statsforecast(SeasonalNaive(season_length=season), history, horizon)
 
 
 def pmdarima(history: Values, season: int, horizon: int) -> Forecast:
     """Forecast with pmdarima's `auto_arima`."""
-    from pmdarima import auto_arima as search
-
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         model = search(history, seasonal=season > 1, m=season, suppress_warnings=True, error_action="ignore")

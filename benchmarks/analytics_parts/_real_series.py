@@ -1,12 +1,13 @@
 """The real data sets that ship with statsmodels and pmdarima, each with its season and a typical horizon."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 import numpy as np
 from numpy.typing import NDArray
+lazy import statsmodels.datasets.elec_equip.data as elec_equip
+lazy from pmdarima import datasets as pmdarima_datasets
+lazy from statsmodels import datasets
 
 Values = NDArray[np.float64]
 
@@ -55,8 +56,6 @@ def real_series() -> list[RealSeries]:
 
 def whole_statsmodels_series() -> list[RealSeries]:
     """Return the best-known data sets of statsmodels at full length, and those that `real_series` lacks."""
-    from statsmodels import datasets
-
     macro = datasets.macrodata.load_pandas().data
     danish = datasets.danish_data.load_pandas().data
     columns = [
@@ -83,9 +82,6 @@ def _fill_gaps(values: Values) -> Values:
 
 
 def _statsmodels() -> Iterator[tuple[str, object, int, int]]:
-    import statsmodels.datasets.elec_equip.data as elec_equip
-    from statsmodels import datasets
-
     co2 = datasets.co2.load_pandas().data["co2"]
     yield "co2, monthly", co2.resample("MS").mean().to_numpy(), 12, 12
     yield "co2, weekly", co2.to_numpy(), 52, 12
@@ -106,15 +102,13 @@ def _statsmodels() -> Iterator[tuple[str, object, int, int]]:
 
 
 def _pmdarima() -> Iterator[tuple[str, object, int, int]]:
-    from pmdarima import datasets
-
-    yield "airpassengers, monthly", datasets.load_airpassengers(), 12, 12
-    yield "wineind, monthly", datasets.load_wineind(), 12, 12
-    yield "ausbeer, quarterly", datasets.load_ausbeer(), 4, 8
-    yield "austres, quarterly", datasets.load_austres(), 4, 8
-    yield "woolyrnq, quarterly", datasets.load_woolyrnq(), 4, 8
-    yield "heartrate, half seconds", datasets.load_heartrate(), 1, 6
-    yield "lynx, yearly", datasets.load_lynx(), 1, 6
-    yield "sunspots, monthly", datasets.load_sunspots(), 12, 12
-    yield "msft, close of the day", datasets.load_msft()["Close"].to_numpy(), 5, 10
-    yield "taylor, half hours", datasets.load_taylor(), 48, 48
+    yield "airpassengers, monthly", pmdarima_datasets.load_airpassengers(), 12, 12
+    yield "wineind, monthly", pmdarima_datasets.load_wineind(), 12, 12
+    yield "ausbeer, quarterly", pmdarima_datasets.load_ausbeer(), 4, 8
+    yield "austres, quarterly", pmdarima_datasets.load_austres(), 4, 8
+    yield "woolyrnq, quarterly", pmdarima_datasets.load_woolyrnq(), 4, 8
+    yield "heartrate, half seconds", pmdarima_datasets.load_heartrate(), 1, 6
+    yield "lynx, yearly", pmdarima_datasets.load_lynx(), 1, 6
+    yield "sunspots, monthly", pmdarima_datasets.load_sunspots(), 12, 12
+    yield "msft, close of the day", pmdarima_datasets.load_msft()["Close"].to_numpy(), 5, 10
+    yield "taylor, half hours", pmdarima_datasets.load_taylor(), 48, 48

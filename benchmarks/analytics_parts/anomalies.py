@@ -13,8 +13,6 @@ and a cascade must name only endpoints that failed, in the right order. Every ot
 for the errors of a cascade.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import math

@@ -15,8 +15,6 @@ error has doubled, there may have been too few errors for any test. The table th
 *measurable*: those at which the added errors amount to five standard deviations.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import math

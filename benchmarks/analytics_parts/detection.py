@@ -8,8 +8,6 @@ threshold per category that was chosen on the other categories only. The report 
 the bytes per metric with a full history.
 """
 
-from __future__ import annotations
-
 import argparse
 import csv
 import re

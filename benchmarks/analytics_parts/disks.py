@@ -8,8 +8,6 @@ The part `real_disks` replays real ones. With --follow, each disk is judged agai
 although the disk is due is *withdrawn*.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 from collections import Counter

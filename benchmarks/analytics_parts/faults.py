@@ -7,14 +7,14 @@ anywhere, also at the end. Errors are mean absolute scaled errors (MASE) against
 raftchaos has to detect the periods. The two baselines get the true period and the clean history.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import warnings
 from collections.abc import Sequence
 
 import numpy as np
+lazy from statsmodels.tsa.arima.model import ARIMA
+lazy from statsmodels.tsa.forecasting.stl import STLForecast
 
 from benchmarks.analytics_parts._real_series import RealSeries, Values, real_series, whole_statsmodels_series
 from benchmarks.analytics_parts.forecasts import origins
@@ -93,9 +93,6 @@ def _measure(dataset: RealSeries, origin: int, rng: np.random.Generator) -> list
 
 def _plain_stl_forecast(history: Values, season: int, horizon: int) -> Values:
     """Forecast with ARIMA(1,1,1), within `STLForecast` and with a drift if there is a season."""
-    from statsmodels.tsa.arima.model import ARIMA
-    from statsmodels.tsa.forecasting.stl import STLForecast
-
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         if season == 1:

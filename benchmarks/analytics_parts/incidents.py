@@ -9,8 +9,6 @@ other listed readings are merged likewise, and each six hours of such a run are 
 incomplete, so that number is an upper bound.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

@@ -8,8 +8,6 @@ A fault counts as found if a metric of its service is among the first five of th
 an hour after the last fault, and should list nothing. As in a report, the series pass the recognition of counters.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import time

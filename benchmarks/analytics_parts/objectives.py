@@ -5,8 +5,6 @@ objective that is added meanwhile gets its first. It then watches the peers unti
 which takes most of an hour. CPU time and memory (PSS) cover all processes of a peer, which Prometheus also scrapes.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import math

@@ -7,8 +7,6 @@ The folder holds CSV files, which may be compressed, with the columns `timestamp
 of each minute in microsoft/cloud-monitoring-dataset, and `realAWSCloudwatch` in the Numenta Anomaly Benchmark.
 """
 
-from __future__ import annotations
-
 import argparse
 import pickle
 import subprocess

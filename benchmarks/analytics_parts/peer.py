@@ -6,8 +6,6 @@ are asked for one forecast after another. The benchmark compares this with idle 
 (`raftchaos_raft_tick_lag_seconds`), and whether the term changed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

@@ -15,8 +15,6 @@ The start of a file's name, up to a dash, is its *source*. With --hold-out, the 
 without each source in turn, and scored on that source alone.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import time

@@ -3,8 +3,6 @@
 Each series has `n` values, with AR(1) errors of coefficient ρ.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 

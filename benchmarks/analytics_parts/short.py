@@ -1,7 +1,5 @@
 """Measure forecasts of short generated series, as far ahead as they are long: coverage, drift and CPU time."""
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import time

@@ -8,8 +8,6 @@ The gradual cases rise linearly, in four steps or exponentially, over ten minute
 later. They begin after 17 minutes, within the first day, or on the second day.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import sys

@@ -1,7 +1,5 @@
 """Measure trend detection on known series: false positives, power, calibration and change points."""
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import sys

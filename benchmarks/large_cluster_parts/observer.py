@@ -1,7 +1,5 @@
 """An observer with the real replica, which sends all messages of a resting peer but has no API or child process."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The real peers of the large cluster: three voters and an observer, with TLS."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

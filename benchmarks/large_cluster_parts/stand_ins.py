@@ -7,8 +7,6 @@ finds and follows its dependency, but prints the addresses instead of installing
 `shop`. The service `store` runs on the host whose number is in STORE_FILE.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

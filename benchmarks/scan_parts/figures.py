@@ -1,7 +1,5 @@
 """The figures of a scan, their file, and the comparison of two scans."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from pathlib import Path

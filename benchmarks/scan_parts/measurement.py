@@ -1,7 +1,5 @@
 """Measure one scan from outside: the service counts its requests and starts, and the kernel its resources."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The scanned services and their workloads. Each public function starts new servers with new data."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

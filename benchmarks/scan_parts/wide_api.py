@@ -7,8 +7,6 @@ Run as a script, it fills the database and prints its requests. Its packages are
 `tests/applications/pins/wide-api.txt`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import itertools

@@ -1,7 +1,5 @@
 """The payment provider of the wide API. It accepts every charge, on the port that its argument names."""
 
-from __future__ import annotations
-
 import sys
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

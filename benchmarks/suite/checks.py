@@ -1,7 +1,5 @@
 """The checks with which a case makes sure that its work was done."""
 
-from __future__ import annotations
-
 
 class WorkNotDone(Exception):
     """The measured work failed or is incomplete, so its cost means nothing."""

@@ -1,7 +1,5 @@
 """Clusters of raftchaos and of etcd on loopback, with their default settings and one interface."""
 
-from __future__ import annotations
-
 import abc
 import contextlib
 import gzip

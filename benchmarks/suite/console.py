@@ -1,7 +1,5 @@
 """The web console of a cluster, in a real headless Chromium."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Generated inputs. The same generator of random numbers gives the same input."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import math

@@ -1,7 +1,5 @@
 """Measure the wall time, the CPU time and the memory of a piece of work, across all processes that take part."""
 
-from __future__ import annotations
-
 import resource
 import threading
 import time

@@ -1,7 +1,5 @@
 """Turn results into text, for the terminal and for the documentation."""
 
-from __future__ import annotations
-
 from benchmarks.report import table
 from benchmarks.suite.registry import Figure
 from benchmarks.suite.results import MAX_GROWTH, OTHER, THIS, CaseResult, Growth, Run, Sample

@@ -1,7 +1,5 @@
 """The registry of cases."""
 
-from __future__ import annotations
-
 import enum
 import fnmatch
 import importlib

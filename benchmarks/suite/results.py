@@ -1,7 +1,5 @@
 """The results of a run, as they are stored, and the ratios that follow from them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import msgspec

@@ -1,7 +1,5 @@
 """Run cases, and let their subjects take turns so that all meet the same conditions."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

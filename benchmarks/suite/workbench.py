@@ -1,7 +1,5 @@
 """What a case works with: an installation of raftchaos, a scratch folder, random numbers, and processes."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tasks for the cases that run them, and for those that need a history."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Iterator

@@ -6,8 +6,6 @@
 - `detect` gives each row of a CSV file an anomaly score.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 import os
@@ -16,7 +14,6 @@ import time
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 from msgspec.structs import replace
@@ -43,21 +40,22 @@ from raftchaos.cli.views.series import (
 )
 from raftchaos.cli.views.warnings import group_warnings, insight_line, unchecked_lines
 from raftchaos.common.errors import UsageError
-
-if TYPE_CHECKING:
-    from raftchaos.analytics.external import AnomalySearch
-    from raftchaos.analytics.inputs.csv_files.cells import Notation
-    from raftchaos.analytics.results.views import (
-        AnalyticsResponse,
-        Anomalies,
-        Anomaly,
-        Decomposition,
-        Forecast,
-        HealthScore,
-        Impact,
-        Trend,
-    )
-    from raftchaos.cli.views.output import TableContent
+lazy from raftchaos.analytics.anomalies.retrospective import rank
+lazy from raftchaos.analytics.external import AnomalySearch, recorded_anomalies
+lazy from raftchaos.analytics.inputs.csv_files.cells import Notation
+lazy from raftchaos.analytics.results.views import (
+    AnalyticsResponse,
+    Anomalies,
+    Anomaly,
+    Decomposition,
+    Forecast,
+    HealthScore,
+    Impact,
+    Trend,
+)
+lazy from raftchaos.cli.series.csv_files import read_file, require_single_series
+lazy from raftchaos.cli.series.csv_scores import write_scores
+lazy from raftchaos.cli.views.output import TableContent
 
 _MISSING_DATA_LABELS = {"latency": "latency (needs requests older than 5 minutes)"}
 """Labels that explain why a component of the health score has no data. Other components are shown by name alone."""
@@ -108,9 +106,6 @@ def anomalies(sources: Sequence[SeriesSource], hours: float | None, with_minor: 
 
 
 def _show_series_anomalies(sources: Sequence[SeriesSource], peers: str, output: str, *, with_minor: bool) -> None:
-    from raftchaos.analytics.anomalies.retrospective import rank
-    from raftchaos.analytics.external import recorded_anomalies
-
     def ask_peer(source: SeriesSource) -> SeriesResult[AnomalySearch]:
         decomposed = _decompose_at_peer(peers, source)
         return SeriesResult(decomposed.name, recorded_anomalies(decomposed.value, source.periods))
@@ -512,9 +507,6 @@ def detect(file: Path, output_file: Path | None, notation: Notation) -> None:
     Example:
       raftchaos analytics detect requests.csv --output-file scores.csv
     """
-    from raftchaos.cli.series.csv_files import read_file, require_single_series
-    from raftchaos.cli.series.csv_scores import write_scores
-
     all_series = read_file(str(file), notation)
     for series in all_series:
         require_single_series(

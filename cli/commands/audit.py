@@ -3,8 +3,6 @@
 Each record is identified by its index in the Raft log.
 """
 
-from __future__ import annotations
-
 import click
 
 from raftchaos.cli.options import CommandGroup, client_options

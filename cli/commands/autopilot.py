@@ -1,7 +1,5 @@
 """`raftchaos autopilot`: how the leader replaces voters and removes failed nodes."""
 
-from __future__ import annotations
-
 import time
 
 import click
@@ -12,6 +10,7 @@ from raftchaos.cli.views.autopilot import change_lines, settings_table
 from raftchaos.cli.views.output import show
 from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
+lazy from raftchaos.client.messages.autopilot import AutopilotBody
 
 
 @click.group("autopilot", cls=CommandGroup)
@@ -58,8 +57,6 @@ def configure(voters: int | None, remove_after: float | None, enabled: bool | No
       raftchaos autopilot set --voters 5 --remove-after 2h
       raftchaos autopilot set --off
     """
-    from raftchaos.client.messages.autopilot import AutopilotBody
-
     if voters is None and remove_after is None and enabled is None:
         raise UsageError("found no setting to change", hint="give --voters, --remove-after, --on or --off")
     if voters not in (None, *limits.VOTER_COUNTS):

@@ -1,18 +1,14 @@
 """`raftchaos backup`: save the state of the cluster to a file."""
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from raftchaos.cli.options import client_options
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, print_note, show
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.peer.recovery.offline import write_backup
 
 
 @click.command("backup")
@@ -35,8 +31,6 @@ def command(file: Path, strong: bool, peers: str, output: str) -> None:
         return stale_reason, await client.backup(strong=strong)
 
     stale_reason, data = call_peer(peers, request, warn_if_stale=False)
-
-    from raftchaos.peer.recovery.offline import write_backup
 
     backup = write_backup(file, data)
     summary = {

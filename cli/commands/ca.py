@@ -1,7 +1,5 @@
 """`raftchaos ca`: the certificate authority of the cluster."""
 
-from __future__ import annotations
-
 import click
 
 from raftchaos.cli.options import CommandGroup, client_options

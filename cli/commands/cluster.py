@@ -1,11 +1,9 @@
 """`raftchaos cluster`: make this host found, join or leave a cluster, with the peer that systemd runs."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Iterator
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, Any
 
 import click
 
@@ -13,9 +11,13 @@ from raftchaos.cli.options import CommandGroup, output_option
 from raftchaos.cli.signals import exit_on_signal
 from raftchaos.cli.views.output import escape, show
 from raftchaos.common.errors import Unreachable, UsageError
-
-if TYPE_CHECKING:
-    from raftchaos.peer.system_service.leaving import Departure
+lazy from raftchaos.common.identity.local_data_dirs import SERVICE_DATA_DIR
+lazy from raftchaos.common.identity.tokens import parse_join_token
+lazy from raftchaos.node.config import split_addresses
+lazy from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
+lazy from raftchaos.peer.system_service import leaving
+lazy from raftchaos.peer.system_service.enrolling import enroll
+lazy from raftchaos.peer.system_service.leaving import Departure, Membership
 
 
 @click.group("cluster", cls=CommandGroup)
@@ -58,8 +60,6 @@ def create(output: str, **options: Any) -> None:
     Example:
       raftchaos cluster create --label zone=eu-1
     """
-    from raftchaos.peer.system_service.enrolling import enroll
-
     with exit_on_signal():
         status = enroll(_given(options), token=None)
     show(
@@ -90,10 +90,6 @@ def join(addresses: tuple[str, ...], token_file: IO[str] | None, output: str, **
     Example:
       raftchaos cluster join 10.0.0.1:7480 10.0.0.2:7480 --token-file /run/join-token
     """
-    from raftchaos.common.identity.tokens import parse_join_token
-    from raftchaos.node.config import split_addresses
-    from raftchaos.peer.system_service.enrolling import enroll
-
     token = parse_join_token(_read_join_token(token_file))
     with exit_on_signal():
         status = enroll(_given({"join": split_addresses(addresses), **options}), token)
@@ -103,8 +99,6 @@ def join(addresses: tuple[str, ...], token_file: IO[str] | None, output: str, **
 
 def _read_join_token(file: IO[str] | None) -> str:
     """Return the text of the file or else of the variable, or ask at a terminal. Raises `UsageError`."""
-    from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
-
     text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")  # No child process inherits it.
     if file is not None:
         text = "" if file.isatty() else file.read()
@@ -136,17 +130,12 @@ def leave(force: bool, output: str) -> int:
     Example:
       raftchaos cluster leave
     """
-    from raftchaos.peer.system_service import leaving
-
     departure = leaving.leave(force=force)
     show(output, departure, *map(escape, _describe_departure(departure)))
     return Unreachable.spec.exit_code if departure.membership is leaving.Membership.UNCONFIRMED else 0
 
 
 def _describe_departure(departure: Departure) -> Iterator[str]:
-    from raftchaos.common.identity.local_data_dirs import SERVICE_DATA_DIR
-    from raftchaos.peer.system_service.leaving import Membership
-
     node = departure.node or "NAME"
     yield "The service is neither running nor enabled, and none of its faults is active."
     match departure.membership:

@@ -1,14 +1,11 @@
 """`raftchaos console`: serve the web console locally, with the rights of the current user."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -17,9 +14,9 @@ from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import emit
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.address import is_loopback, parse_address
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
+lazy from raftchaos.api.console.server import ConsoleServer
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.common.subprocesses.spawn import start
 
 
 @click.command("console")
@@ -46,8 +43,6 @@ def command(listen: str, no_browser: bool, peers: str) -> None:
         )
 
     async def serve(client: Client) -> None:
-        from raftchaos.api.console.server import ConsoleServer
-
         session = await client.session()
         server = ConsoleServer(client)
         async with server.serving(host, port):
@@ -67,8 +62,6 @@ def _open_in_browser(link: str) -> Iterator[None]:
     a temporary file that forwards the browser to the link. Only the current user can read the file, which is deleted
     when the `with` block ends.
     """
-    from raftchaos.common.subprocesses.spawn import start
-
     if not (os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")):
         yield  # Open nothing without a desktop, because a text-mode browser would take over this terminal.
         return

@@ -1,12 +1,9 @@
 """`raftchaos dashboards`: export the Prometheus job, the alerts and the Grafana dashboards that monitor a cluster."""
 
-from __future__ import annotations
-
 import grp
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -16,9 +13,9 @@ from raftchaos.cli.views.output import escape, format_utc, print_note, show
 from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.common.network.address import parse_address
 from raftchaos.common.text import join_names
-
-if TYPE_CHECKING:
-    from raftchaos.monitoring.dashboards.prometheus_job import ExportedJob
+lazy from raftchaos.cli.views.kept_files import print_kept_files
+lazy from raftchaos.monitoring.dashboards.export import DEFAULT_RUNBOOKS_URL, export, exported_files
+lazy from raftchaos.monitoring.dashboards.prometheus_job import ExportedJob, export_job, read_cluster
 
 
 @click.group("dashboards", cls=CommandGroup)
@@ -62,10 +59,6 @@ def export_command(
     Example:
       raftchaos dashboards export /etc/prometheus/raftchaos --group prometheus
     """
-    from raftchaos.cli.views.kept_files import print_kept_files
-    from raftchaos.monitoring.dashboards.export import DEFAULT_RUNBOOKS_URL, export, exported_files
-    from raftchaos.monitoring.dashboards.prometheus_job import export_job, read_cluster
-
     folder = folder.absolute()
     if dns_address is not None:
         parse_address(dns_address, what="--dns-name")

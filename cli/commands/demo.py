@@ -3,26 +3,30 @@
 The demonstration injects faults into a sample web shop. It uses a cluster of three peers.
 """
 
-from __future__ import annotations
-
 import signal
 import time
-from typing import TYPE_CHECKING
+lazy import asyncio
 
 import click
+lazy from rich.console import RenderableType
 
 from raftchaos.cli.options import output_option
 from raftchaos.cli.views.output import colorize, emit, escape, print_note, render, show
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftchaos.analytics.results.views import Forecast
-    from raftchaos.cli.demo.demonstration import DemoOutcome
-    from raftchaos.cli.demo.events import DemoEvent
-    from raftchaos.cli.demo.failover import Failover
-    from raftchaos.faults.results.service_map import ServiceLink
-    from raftchaos.verdicts.results.tasks import TaskView
+lazy from raftchaos.analytics.results.views import Forecast
+lazy from raftchaos.cli.commands.status import status_parts
+lazy from raftchaos.cli.demo.demonstration import Demonstration, DemoOutcome
+lazy from raftchaos.cli.demo.disk_forecast import DISK_LIMIT, HISTORY_DAYS
+lazy from raftchaos.cli.demo.events import DemoEvent, Part, Progress, ScanEnded, ScanLeftOut, ServiceMap
+lazy from raftchaos.cli.demo.failover import Failover
+lazy from raftchaos.cli.views.scan import scan_parts
+lazy from raftchaos.cli.views.series import crossing_line
+lazy from raftchaos.cli.views.task import latency_part
+lazy from raftchaos.client.messages.cluster import ClusterStatus
+lazy from raftchaos.common.verdict import Verdict
+lazy from raftchaos.faults.results.service_map import ServiceLink
+lazy from raftchaos.peer.local.local_peer import kill_marked
+lazy from raftchaos.verdicts.results.tasks import TaskView
+lazy from raftchaos.verdicts.wording.explanations import explain_verdict
 
 
 @click.command("demo")
@@ -49,12 +53,6 @@ def command(output: str) -> int:
 
 def _run_demo(*, prints_results: bool) -> DemoOutcome:
     """Run the demonstration, print its progress on stderr, and always stop its child processes afterward."""
-    import asyncio
-
-    from raftchaos.cli.demo.demonstration import Demonstration
-    from raftchaos.cli.demo.events import Progress
-    from raftchaos.peer.local.local_peer import kill_marked
-
     started_at = time.monotonic()
 
     def print_event(event: DemoEvent) -> None:
@@ -86,14 +84,6 @@ def _run_demo(*, prints_results: bool) -> DemoOutcome:
 
 def event_parts(event: DemoEvent) -> list[RenderableType]:
     """Return the lines and tables that show one result, or the heading of a part. Progress has none."""
-    from raftchaos.analytics.results.views import Forecast
-    from raftchaos.cli.commands.status import status_parts
-    from raftchaos.cli.demo.events import Part, ScanEnded, ScanLeftOut, ServiceMap
-    from raftchaos.cli.demo.failover import Failover
-    from raftchaos.cli.views.scan import scan_parts
-    from raftchaos.client.messages.cluster import ClusterStatus
-    from raftchaos.verdicts.results.tasks import TaskView
-
     headings = {Part.WATCH: "Watch a system", Part.TEST: "Test a running system", Part.SCAN: "Scan a service"}
     match event:
         case Part():
@@ -116,9 +106,6 @@ def event_parts(event: DemoEvent) -> list[RenderableType]:
 
 
 def _forecast_line(forecast: Forecast) -> str:
-    from raftchaos.cli.demo.disk_forecast import DISK_LIMIT, HISTORY_DAYS
-    from raftchaos.cli.views.series import crossing_line
-
     return (
         f"New peers have no history, so the demo generated {HISTORY_DAYS} days of a disk's usage, in percent.\n"
         f"{crossing_line(forecast, DISK_LIMIT)}"
@@ -126,10 +113,6 @@ def _forecast_line(forecast: Forecast) -> str:
 
 
 def _verdict_parts(task: TaskView) -> list[RenderableType]:
-    from raftchaos.cli.views.task import latency_part
-    from raftchaos.common.verdict import Verdict
-    from raftchaos.verdicts.wording.explanations import explain_verdict
-
     verdict_line = f"{colorize(task.verdict)}: {escape(explain_verdict(task))}"
     if task.verdict is not Verdict.PASSED or task.service is None:
         return [verdict_line]

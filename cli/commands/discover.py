@@ -1,7 +1,5 @@
 """`raftchaos discover`: which services run on the nodes, and which of them calls which."""
 
-from __future__ import annotations
-
 import socket
 import sys
 
@@ -14,6 +12,9 @@ from raftchaos.cli.views.service_map import service_map_view
 from raftchaos.common.errors import Unreachable
 from raftchaos.common.network.address import AUTO_PEER
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATCH_SECONDS, ServiceMap
+lazy from raftchaos.common.identity.unix_socket import find_socket
+lazy from raftchaos.faults.discovery.join import join_inventories
+lazy from raftchaos.faults.discovery.watch import watch_node
 
 
 @click.command("discover")
@@ -49,14 +50,9 @@ def command(seconds: int, peers: str, output: str) -> None:
 
 def _has_no_cluster(peers: str) -> bool:
     """Return whether the user has named no peer, runs none, and has no token or login for one."""
-    from raftchaos.common.identity.unix_socket import find_socket
-
     addresses, credentials = select_cluster(peers)
     return peers == AUTO_PEER and credentials is None and find_socket(addresses[0]) is None
 
 
 def _discover_this_machine(seconds: int) -> ServiceMap:
-    from raftchaos.faults.discovery.join import join_inventories
-    from raftchaos.faults.discovery.watch import watch_node
-
     return join_inventories({socket.gethostname(): watch_node(seconds)})

@@ -3,14 +3,12 @@
 The command checks whether a peer can run here, and whether the peers given in `--peer` respond.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
@@ -24,9 +22,11 @@ from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, Unreac
 from raftchaos.common.identity.unix_socket import find_socket, local_peers
 from raftchaos.common.network.address import HTTP_PREFIX, is_peer_named
 from raftchaos.node.config import peer_settings, read_config
-
-if TYPE_CHECKING:
-    from raftchaos.peer.local.preflight import PreflightCheck
+lazy from raftchaos.capture.compose.project import Project
+lazy from raftchaos.capture.compose.session import running_originals
+lazy from raftchaos.capture.compose.sidecar_client import check_sidecar, sidecar_image
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.peer.local.preflight import PreflightCheck, check_disk, check_machine
 
 _PEER_TIMEOUT_SECONDS: Final = 2.0
 _AFFECTED_WITHOUT_PEER: Final = ("commands that contact it",)
@@ -54,8 +54,6 @@ def command(config: Path | None, compose: str, compose_options: str, docker_host
       raftchaos doctor --config chaos/peer.yaml
       raftchaos doctor --compose shop
     """
-    from raftchaos.peer.local.preflight import PreflightCheck, check_disk, check_machine
-
     service = parse_compose_options(compose, compose_options, docker_host)
     config_values = read_config(config) if config is not None else {}
     try:
@@ -103,11 +101,6 @@ def command(config: Path | None, compose: str, compose_options: str, docker_host
 
 async def _check_compose(options: ComposeOptions) -> PreflightCheck:
     """Make the checks that precede a scan with `--compose`. A problem is a failure only if a service is named."""
-    from raftchaos.capture.compose.project import Project
-    from raftchaos.capture.compose.session import running_originals
-    from raftchaos.capture.compose.sidecar_client import check_sidecar, sidecar_image
-    from raftchaos.peer.local.preflight import PreflightCheck
-
     name = "Docker Compose"
     try:
         project = await Project.load(options)
@@ -137,9 +130,6 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Prefl
         required: Whether an unreachable peer counts as a failure. This is true for peers that the user named.
         start_command: The command to suggest for starting the peer.
     """
-    from raftchaos.client.api_client import Client
-    from raftchaos.peer.local.preflight import PreflightCheck
-
     check_name = f"peer {address}"
     _, credentials = select_cluster(address, allow_fallback=False)
     try:

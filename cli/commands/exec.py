@@ -3,12 +3,10 @@
 The proxies belong to the peer on this machine.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import Final, NoReturn
 
 import click
 
@@ -24,10 +22,11 @@ from raftchaos.common.network.address import (
     parse_address,
     parse_service,
 )
-
-if TYPE_CHECKING:
-    from raftchaos.client.messages.faults import ProxyView
-
+lazy from raftchaos.capture.unavailable import CaptureUnavailable
+lazy from raftchaos.cli.captured_command import exit_like, note, run_captured, run_compose_service
+lazy from raftchaos.cli.peers.local_peer import ensure_peer
+lazy from raftchaos.client.messages.faults import ProxyView
+lazy from raftchaos.common.subprocesses.host_override import exec_command, exec_with_overrides
 
 _SHARED_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 """The usual loopback addresses. Other services listen on them too, so a proxy cannot have one of them to itself."""
@@ -77,10 +76,6 @@ def command(
       raftchaos exec --allow-host api.stripe.com -- npm start
       raftchaos exec --allow-host '*.s3.amazonaws.com' -- python backup.py
     """
-    from raftchaos.capture.unavailable import CaptureUnavailable
-    from raftchaos.cli.captured_command import exit_like, note, run_captured, run_compose_service
-    from raftchaos.cli.peers.local_peer import ensure_peer
-
     service = parse_compose_options(compose, compose_options, docker_host, program)
     if service is None and not program:
         raise UsageError("there is nothing to run", hint="put a command after `--`, or add --compose SERVICE")
@@ -102,9 +97,6 @@ def command(
 
 def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], ca_files: Sequence[Path]) -> NoReturn:
     """Replace this process with the program, and point host names at the proxies that can stand in for a whole host."""
-    from raftchaos.cli.captured_command import note
-    from raftchaos.common.subprocesses.host_override import exec_command, exec_with_overrides
-
     proxies = [proxy for proxy in proxies if proxy.upstream]  # A spare port of a cluster has none.
     wildcard_proxies = [proxy for proxy in proxies if is_wildcard_domain(parse_service(proxy.upstream)[0])]
     for proxy in wildcard_proxies:

@@ -3,11 +3,10 @@
 A fault is injected as a task.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from concurrent.futures import ThreadPoolExecutor
 
 import click
 
@@ -29,11 +28,17 @@ from raftchaos.common.system.files import absolute_path
 from raftchaos.common.text import format_names
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
-    from raftchaos.faults.journal.offline_revert import OfflineRevertResult
-    from raftchaos.verdicts.results.tasks import TaskView
+lazy from raftchaos.cli.signals import cancel_on_signal
+lazy from raftchaos.cli.tasks.runner import submit_and_wait
+lazy from raftchaos.cli.views.faults import list_types, show_type
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.other_members import ask_about_other_nodes
+lazy from raftchaos.common.identity.local_data_dirs import local_data_dirs
+lazy from raftchaos.common.schema.errors import spelling_hint
+lazy from raftchaos.faults.journal.offline_revert import OfflineRevertResult, revert_all
+lazy from raftchaos.faults.plugins import packages
+lazy from raftchaos.faults.spec.registry import FAULTS
+lazy from raftchaos.verdicts.results.tasks import TaskView
 
 Json = dict[str, Any]
 _EXIT_NODE_UNREACHABLE = 4
@@ -59,11 +64,6 @@ def types(name: str | None, output: str) -> None:
       raftchaos fault types
       raftchaos fault types latency
     """
-    from raftchaos.cli.views.faults import list_types, show_type
-    from raftchaos.common.schema.errors import spelling_hint
-    from raftchaos.faults.plugins import packages
-    from raftchaos.faults.spec.registry import FAULTS
-
     packages.load()
     if name is None:
         list_types(output)
@@ -285,8 +285,6 @@ def dismiss(run: str, reason: str, peers: str, output: str) -> None:
 
 def _revert_offline(data_dir: Path | None, output: str) -> int:
     """Revert every fault in the undo journal of one data directory, or of all local ones, and return the exit code."""
-    from raftchaos.faults.journal.offline_revert import revert_all
-
     if data_dir is None:
         outcomes, error_by_folder = _revert_local_data_dirs()
     else:
@@ -307,9 +305,7 @@ def _revert_offline(data_dir: Path | None, output: str) -> int:
     if not lines:
         # The folders are named, because the peer that the user means may belong to another user.
         lines.append(f"there were no active faults in {escape(', '.join(map(str, outcomes)))}")
-    # This comes last, so that neither the import nor a frozen peer delays a revert.
-    from raftchaos.client.other_members import ask_about_other_nodes
-
+    # This comes last, so that neither its import nor a frozen peer delays a revert.
     other_nodes = ask_about_other_nodes(outcomes)
     for damage in other_nodes.damaged_books:
         print_note(f"warning: {damage.message}")
@@ -333,11 +329,6 @@ def _revert_local_data_dirs() -> tuple[dict[Path, OfflineRevertResult], dict[Pat
     Raises:
         UsageError: No directory with an undo journal was found.
     """
-    from concurrent.futures import ThreadPoolExecutor
-
-    from raftchaos.common.identity.local_data_dirs import local_data_dirs
-    from raftchaos.faults.journal.offline_revert import revert_all
-
     with ThreadPoolExecutor() as pool:
         attempts = {folder: pool.submit(revert_all, folder) for folder in local_data_dirs()}
     outcomes = {}
@@ -366,9 +357,6 @@ async def _only_node(client: Client) -> tuple[str, ...]:
 
 
 async def _inject(client: Client, document: Json, *, wait: bool) -> TaskView:
-    from raftchaos.cli.signals import cancel_on_signal
-    from raftchaos.cli.tasks.runner import submit_and_wait
-
     async def submit() -> list[TaskView]:
         return [await _with_short_error_paths(client.submit(document))]
 

@@ -1,9 +1,6 @@
 """`raftchaos freeze`: manage the periods in which no experiment may start."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
 
 import click
 
@@ -11,10 +8,8 @@ from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, format_local, show, table
 from raftchaos.common.errors import UsageError
-
-if TYPE_CHECKING:
-    from raftchaos.cli.views.output import TableContent
-    from raftchaos.client.messages.schedules import FreezeView
+lazy from raftchaos.cli.views.output import TableContent
+lazy from raftchaos.client.messages.schedules import FreezeView
 
 LOCAL_TIME = click.DateTime(["%Y-%m-%dT%H:%M", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
 

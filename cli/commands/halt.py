@@ -4,13 +4,13 @@ A halt is sent directly to all reachable peers. If the cluster has a quorum, the
 Raft log.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+lazy import asyncio
+lazy from concurrent.futures import Future, ThreadPoolExecutor
 
 import click
+lazy from msgspec.structs import replace
 
 from raftchaos.cli.options import client_options
 from raftchaos.cli.peers.connection import call_peer, find_project_peer, member_fallback, select_cluster
@@ -19,14 +19,17 @@ from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
 from raftchaos.common.errors import RaftchaosError, RevertFailed, Unreachable
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.network.address import AUTO_PEER, is_peer_named
-
-if TYPE_CHECKING:
-    from concurrent.futures import Future
-
-    from raftchaos.client.contexts import Login
-    from raftchaos.client.messages.cluster import HaltResponse
-    from raftchaos.client.other_members import AbsentPeer
-    from raftchaos.common.identity.unix_socket import LocalPeer
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.contexts import TOKEN_VARIABLE, Login, local_address, usable_logins
+lazy from raftchaos.client.messages.cluster import HaltResponse
+lazy from raftchaos.client.other_members import AbsentPeer
+lazy from raftchaos.client.reverts.confirmation import with_undo_journal
+lazy from raftchaos.client.reverts.wording import describe_unconfirmed
+lazy from raftchaos.common.identity.local_data_dirs import is_project_data_dir
+lazy from raftchaos.common.identity.unix_socket import LocalPeer, data_dir_of, find_socket, local_peers
+lazy from raftchaos.common.text import format_names
+lazy from raftchaos.faults.journal.offline_revert import open_runs
+lazy from raftchaos.node.data_directory import read_identity
 
 
 @click.command("halt")
@@ -50,10 +53,6 @@ def command(reason: str, peers: str, output: str) -> int:
     Example:
       raftchaos halt --reason "customers complain"
     """
-    from concurrent.futures import ThreadPoolExecutor
-
-    from raftchaos.common.identity.unix_socket import local_peers
-
     running_peers = [] if is_peer_named(peers) else local_peers()
     addresses = [peer.address for peer in running_peers]
     # The user has not chosen the addresses of test runs, and may not know them. They are halted in parallel,
@@ -83,8 +82,6 @@ def command(reason: str, peers: str, output: str) -> int:
 
 
 def _halt_parts(response: HaltResponse) -> list[str]:
-    from raftchaos.common.text import format_names
-
     reverts = response.reverts
     parts = revert_parts("halted", reverts, "every fault is reverted")
     if reverts is not None and reverts.confirmed_nodes:
@@ -115,7 +112,6 @@ def _halt_cluster(
     peers: str, reason: str, temporary_halts: dict[str, Future[HaltResponse]], *, has_local_peer: bool
 ) -> HaltResponse:
     """Halt the user's cluster. If its peer is temporary, take over that entry of `temporary_halts`."""
-    from raftchaos.client.contexts import local_address
 
     def halt_own_peer() -> HaltResponse:
         if not has_local_peer:
@@ -142,12 +138,6 @@ def _halt_cluster(
 
 def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse:
     """Add what the undo journal of this machine's peer says, since that peer is down and cannot confirm anything."""
-    from msgspec.structs import replace
-
-    from raftchaos.client.reverts.confirmation import with_undo_journal
-    from raftchaos.faults.journal.offline_revert import open_runs
-    from raftchaos.node.data_directory import read_identity
-
     if response.reverts is None:
         return response
     try:
@@ -163,8 +153,6 @@ def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse
 
 def _report_other_halt(subject: str, halt: Future[HaltResponse]) -> int:
     """Print the outcome of a halt besides that of the user's own peer, and return its exit code."""
-    from raftchaos.client.reverts.wording import describe_unconfirmed
-
     try:
         reverts = halt.result().reverts
     except RaftchaosError as error:
@@ -180,9 +168,6 @@ def _report_other_halt(subject: str, halt: Future[HaltResponse]) -> int:
 
 def _other_logins() -> list[Login]:
     """Return the logins that are not for a peer on this machine, most recent first."""
-    from raftchaos.client.contexts import usable_logins
-    from raftchaos.common.identity.unix_socket import find_socket
-
     try:
         return [login for login in usable_logins() if not any(map(find_socket, login.peers))]
     except RaftchaosError:  # `_halt_local_peer` reports this, and a temporary peer needs no login.
@@ -191,10 +176,6 @@ def _other_logins() -> list[Login]:
 
 def _hides_login(running_peers: Sequence[LocalPeer], login: Login) -> bool:
     """Return whether a plain `halt` would go to this login, but for peers that `run` or pytest may have started."""
-    from raftchaos.client.contexts import TOKEN_VARIABLE, usable_logins
-    from raftchaos.common.identity.local_data_dirs import is_project_data_dir
-    from raftchaos.common.identity.unix_socket import data_dir_of
-
     if os.environ.get(TOKEN_VARIABLE) or login != usable_logins()[0]:
         return False
     data_dirs = [data_dir_of(peer.address) for peer in running_peers if not peer.is_temporary]
@@ -226,10 +207,6 @@ def _halt_local_peer(address: str, reason: str) -> HaltResponse:
 
 
 def _halt_as_local_user(address: str, reason: str) -> HaltResponse:
-    import asyncio
-
-    from raftchaos.client.api_client import Client
-
     async def halt() -> HaltResponse:
         async with Client(address) as client:
             return await client.halt(reason)

@@ -3,13 +3,11 @@
 The scan finds the dependencies. For a service that is already running, the cluster does: see `cli.init.service`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import click
 
@@ -27,17 +25,59 @@ from raftchaos.common.system.files import absolute_path, read_text
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATCH_SECONDS
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.node.config import load_settings
-
-if TYPE_CHECKING:
-    from raftchaos.cli.init.application import ApplicationOptions
-    from raftchaos.cli.init.scan import ScanOptions
-    from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.onboarding.application import ApplicationDraft, ApplicationInput
-    from raftchaos.onboarding.experiments import HealthCriteria
-    from raftchaos.onboarding.service import Service
-    from raftchaos.peer.local.plan import PlannedPeer
-    from raftchaos.probes.spec.resolved import ResolvedProbe
-    from raftchaos.scan.results.scan_result import ReportWithResult
+lazy from raftchaos.capture.compose.project import Project
+lazy from raftchaos.cli.commands.scan import plan_from_arguments
+lazy from raftchaos.cli.init.all_services import init_all
+lazy from raftchaos.cli.init.application import (
+    ApplicationOptions,
+    draft_notes,
+    login_advice,
+    print_trials,
+    read_application_input,
+    read_init_password,
+)
+lazy from raftchaos.cli.init.flows import FlowOptions, dependencies_of, draft_from_reads, fixed_reads, names_flows
+lazy from raftchaos.cli.init.prompts import prompt_command, prompt_compose_service, prompt_login, prompt_page
+lazy from raftchaos.cli.init.scan import (
+    ScanOptions,
+    called_dependencies,
+    config_text,
+    exec_command,
+    merged_settings,
+    run_saved_scan,
+    saved_scan_arguments,
+    scan_arguments,
+    service_running,
+)
+lazy from raftchaos.cli.init.service import init_service
+lazy from raftchaos.cli.init.service_options import parse_service_options
+lazy from raftchaos.cli.scan.files import keep_details, write_merged
+lazy from raftchaos.cli.views.scan import scan_parts
+lazy from raftchaos.cli.views.scan_findings import FindingsView
+lazy from raftchaos.common.schema.yaml_writer import as_yaml
+lazy from raftchaos.common.verdict import EXIT_CODES, Verdict
+lazy from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
+lazy from raftchaos.onboarding.application import (
+    ApplicationDraft,
+    ApplicationInput,
+    application_text,
+    draft_application,
+    parse_application,
+)
+lazy from raftchaos.onboarding.credentials import write_secrets
+lazy from raftchaos.onboarding.experiments import (
+    APPLICATION_FILE_NAME,
+    HealthCriteria,
+    parse_status,
+    starter_experiment,
+)
+lazy from raftchaos.onboarding.planning import ServiceOptions
+lazy from raftchaos.onboarding.project_files import check_application_owner, check_overwrite, project_files, write_files
+lazy from raftchaos.onboarding.service import Service, check_readiness, parse_service_location
+lazy from raftchaos.peer.local.plan import PlannedPeer, plan_peer
+lazy from raftchaos.probes.spec.resolved import ResolvedProbe
+lazy from raftchaos.scan.inputs.declared_requests import application_requests, with_unique_names
+lazy from raftchaos.scan.results.scan_result import ReportWithResult
 
 _CONFIG_FILE_NAME: Final = "peer.yaml"
 _MAX_OUTAGE_SECONDS: Final = 3600
@@ -96,13 +136,13 @@ _EXPERIMENT_HEADER: Final = """\
 class _Subject(NamedTuple):
     """The service to test."""
 
-    service: Service | None
+    service: "Service | None"
     """Its address, or None until the scan of its flows has found that."""
-    criteria: HealthCriteria
+    criteria: "HealthCriteria"
     application_file: Path
     application_text: str = ""
     """The Application document as YAML. It is empty if there are only flows."""
-    draft: ApplicationDraft | None = None
+    draft: "ApplicationDraft | None" = None
     """The newly generated application, or None if the file is not written."""
     has_flows: bool = False
     scans_application: bool = True
@@ -311,23 +351,11 @@ def command(
       raftchaos init --compose shop --url http://127.0.0.1:8080/cart --url 'POST /orders {"item": 7}'
       raftchaos init --url http://127.0.0.1:8080/cart --login /login --user alice -- uvicorn shop:app
     """
-    from raftchaos.cli.init.application import ApplicationOptions
-    from raftchaos.cli.init.flows import FlowOptions
-    from raftchaos.cli.init.prompts import prompt_command
-    from raftchaos.cli.init.scan import ScanOptions
-    from raftchaos.onboarding.experiments import HealthCriteria, parse_status
-    from raftchaos.onboarding.project_files import check_overwrite
-
     options = ApplicationOptions(**application_options)
     criteria = HealthCriteria(
         parse_status(status) if status else None, None if max_latency_ms is None else round(max_latency_ms)
     )
     if service_name is not None or all_services:
-        from raftchaos.cli.init.all_services import init_all
-        from raftchaos.cli.init.service import init_service
-        from raftchaos.cli.init.service_options import parse_service_options
-        from raftchaos.onboarding.planning import ServiceOptions
-
         if program:
             raise UsageError("--service and --all test what is already running", hint="leave out the command")
         _reject_options(_SCAN_PARAMETERS, "applies only to a scan, and --service and --all run none")
@@ -405,13 +433,6 @@ def _init_with_scan(
     force: bool,
 ) -> int:
     """Save the settings, scan the service if raftchaos can start it, and write experiments. Return the exit code."""
-    from raftchaos.cli.commands.scan import plan_from_arguments
-    from raftchaos.cli.init.application import read_init_password
-    from raftchaos.cli.init.scan import called_dependencies, run_saved_scan, saved_scan_arguments, scan_arguments
-    from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.common.verdict import EXIT_CODES, Verdict
-    from raftchaos.onboarding.project_files import check_overwrite, project_files, write_files
-
     flow_options = scan_options.flow_options
     scan_file = folder / DEFAULT_CONFIG.name
     password = None
@@ -461,12 +482,6 @@ def _with_scanned_reads(
     subject: _Subject, origin: str, report: ReportWithResult, scan_options: ScanOptions
 ) -> _Subject:
     """Give the subject an application with reads from its flows, if any of them works by itself."""
-    from raftchaos.cli.init.application import print_trials
-    from raftchaos.cli.init.flows import draft_from_reads, fixed_reads
-    from raftchaos.cli.init.scan import service_running
-    from raftchaos.onboarding.application import application_text
-    from raftchaos.onboarding.service import parse_service_location
-
     if not fixed_reads(report.result):
         return subject
     name = _application_name(subject.application_file.parent)
@@ -485,10 +500,6 @@ def _with_scanned_reads(
 
 def _probed_dependencies(subject: _Subject, report: ReportWithResult) -> list[str]:
     """Return the dependencies that the application's requests call, and tell the user which only the flows call."""
-    from raftchaos.cli.init.flows import dependencies_of
-    from raftchaos.onboarding.application import parse_application
-    from raftchaos.scan.inputs.declared_requests import application_requests, with_unique_names
-
     names = []
     lacks_login = subject.draft is not None and any(trial.needs_login for trial in subject.draft.trials)
     if subject.application_text and not lacks_login:
@@ -508,9 +519,6 @@ def _probed_dependencies(subject: _Subject, report: ReportWithResult) -> list[st
 
 def _choose_compose_service() -> str | None:
     """Ask which service of this folder's Compose project to scan. Without a terminal, raise `UsageError`."""
-    from raftchaos.capture.compose.project import Project
-    from raftchaos.cli.init.prompts import prompt_compose_service
-
     try:
         services = list(asyncio.run(Project.load(ComposeOptions())).services)
     except (HostEnvironmentError, UsageError) as error:
@@ -526,14 +534,6 @@ def _choose_compose_service() -> str | None:
 
 def _save_settings(subject: _Subject, scan_options: ScanOptions) -> tuple[PlannedPeer, list[Path]]:
     """Write the settings of the peer, the application and the scan, and print what is wrong with them."""
-    from raftchaos.cli.init.application import draft_notes, login_advice, print_trials
-    from raftchaos.cli.init.scan import config_text
-    from raftchaos.cli.scan.files import write_merged
-    from raftchaos.common.schema.yaml_writer import as_yaml
-    from raftchaos.onboarding.project_files import write_files
-    from raftchaos.onboarding.service import check_readiness
-    from raftchaos.peer.local.plan import plan_peer
-
     config_file = subject.application_file.with_name(_CONFIG_FILE_NAME)
     scan_file = subject.application_file.with_name(DEFAULT_CONFIG.name)
     peer = plan_peer(config_file)
@@ -577,15 +577,6 @@ def _describe_subject(
     force: bool,
 ) -> _Subject:
     """Find out what to test: from the options, from an existing application, and by prompting for the rest."""
-    from raftchaos.cli.init.application import read_application_input
-    from raftchaos.cli.init.flows import names_flows
-    from raftchaos.cli.init.prompts import prompt_page
-    from raftchaos.cli.init.scan import merged_settings, service_running
-    from raftchaos.onboarding.application import application_text
-    from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
-    from raftchaos.onboarding.project_files import check_application_owner, check_overwrite
-    from raftchaos.onboarding.service import parse_service_location
-
     file = folder / APPLICATION_FILE_NAME
     keeps_application = file.exists() and not any([*options, *criteria])
     settings = merged_settings(folder / DEFAULT_CONFIG.name, scan_options)
@@ -627,9 +618,6 @@ def _describe_subject(
 
 def _kept_service(file: Path) -> Service:
     """Return the service of an existing application, and tell the user that its file is kept."""
-    from raftchaos.onboarding.application import parse_application
-    from raftchaos.onboarding.service import parse_service_location
-
     service = parse_service_location(parse_application(file, read_text(file)).base_url)
     print_note(sanitize(f"note: keeping {file}; to replace it, pass --url"))
     return service
@@ -639,9 +627,6 @@ def _draft_application(
     folder: Path, given: ApplicationInput, criteria: HealthCriteria, *, may_prompt: bool
 ) -> ApplicationDraft:
     """Generate the Application document. With `may_prompt`, ask for credentials if a request leads to a login form."""
-    from raftchaos.cli.init.prompts import prompt_login
-    from raftchaos.onboarding.application import draft_application
-
     name = _application_name(folder)
     draft = asyncio.run(draft_application(name, given, criteria))
     trial = draft.trials[0]
@@ -660,8 +645,6 @@ def _application_name(folder: Path) -> str:
 
 def _store_secrets(draft: ApplicationDraft, service: Service, secret_dir: Path) -> list[str]:
     """Store the application's credentials for the peer, and return a note about them if there are any."""
-    from raftchaos.onboarding.credentials import write_secrets
-
     if not draft.secrets:
         return []
     folder = write_secrets(secret_dir, service.url, draft.secrets)
@@ -670,9 +653,6 @@ def _store_secrets(draft: ApplicationDraft, service: Service, secret_dir: Path) 
 
 def _generate_experiments(subject: _Subject, node: str, dependencies: Iterable[str]) -> dict[Path, str]:
     """Return the starter experiment of each dependency as YAML with comments, by its file."""
-    from raftchaos.common.schema.yaml_writer import as_yaml
-    from raftchaos.onboarding.experiments import starter_experiment
-
     texts = {}
     for dependency in dependencies:
         document = starter_experiment(node, dependency)
@@ -684,8 +664,6 @@ def _generate_experiments(subject: _Subject, node: str, dependencies: Iterable[s
 
 def _resolve_probes(subject: _Subject) -> Sequence[ResolvedProbe]:
     """Return the probes that all starter experiments share. Raises `InvalidDocument` if they are not valid."""
-    from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
-
     files = [(str(file), text) for file, text in _generate_experiments(subject, "node", ["dependency"]).items()]
     (experiment,) = resolve(load_files(files, application_files=ApplicationFiles(lambda _: subject.application_text)))
     return experiment.steady_state
@@ -702,10 +680,6 @@ def _show_result(
     project: _Project, report: ReportWithResult | None, findings: FindingsView, scan_options: ScanOptions, output: str
 ) -> None:
     """Print the findings if the service was scanned, the written files, and the next steps."""
-    from raftchaos.cli.init.scan import exec_command, scan_arguments
-    from raftchaos.cli.scan.files import keep_details
-    from raftchaos.cli.views.scan import scan_parts
-
     scan_file = project.folder / DEFAULT_CONFIG.name
     config_file = project.folder / _CONFIG_FILE_NAME
     arguments = scan_arguments(scan_file, scan_options)

@@ -1,22 +1,21 @@
 """`raftchaos login`: verify and store the credentials for a cluster."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import asyncio
 
 import click
+lazy from msgspec.structs import replace
 
 from raftchaos.cli.options import output_option
 from raftchaos.cli.views.output import escape, show
 from raftchaos.client.contexts import TOKEN_VARIABLE, Login, contexts_file, require_addresses, write_context
 from raftchaos.common.errors import UsageError
 from raftchaos.common.system.files import read_text
-
-if TYPE_CHECKING:
-    from raftchaos.client.messages.cluster import ClusterStatus
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.endpoints import Credentials, fetch_authority
+lazy from raftchaos.client.messages.cluster import ClusterStatus
 
 
 @click.command("login")
@@ -56,13 +55,6 @@ def command(
     Example:
       raftchaos login node-1.example:7480
     """
-    import asyncio
-
-    from msgspec.structs import replace
-
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.endpoints import Credentials
-
     peer_addresses = require_addresses(peers)
     if certificate is not None and ca is None:
         raise UsageError(
@@ -75,8 +67,6 @@ def command(
     async def verify_credentials() -> tuple[Credentials, ClusterStatus]:
         credentials = replace(Credentials.of(token, ca_pem), certificate=certificate_path)
         if not ca_pem:
-            from raftchaos.client.endpoints import fetch_authority
-
             # The token includes the fingerprint of the cluster's CA, which authenticates the fetched certificate.
             pem = await fetch_authority(peer_addresses[0], credentials.fingerprint)
             credentials = Credentials(credentials.token, authorities=pem.decode())

@@ -1,8 +1,7 @@
 """`raftchaos mcp`: offer the cluster to AI assistants through the Model Context Protocol."""
 
-from __future__ import annotations
-
 import asyncio
+import importlib
 
 import click
 
@@ -10,6 +9,10 @@ from raftchaos.cli.options import peer_option
 from raftchaos.cli.peers.connection import select_cluster
 from raftchaos.cli.scan.config import DEFAULT_CONFIG
 from raftchaos.common.errors import UsageError
+lazy from raftchaos.cli.mcp.scans import ScanTools
+lazy from raftchaos.cli.mcp.server import make_server
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.faults.plugins import packages
 
 
 @click.command("mcp")
@@ -26,12 +29,8 @@ def command(allow_run: bool, peers: str) -> None:
       raftchaos mcp
       raftchaos mcp --allow-run --peer 127.0.0.1:7480
     """
-    from raftchaos.client.api_client import Client
-    from raftchaos.faults.plugins import packages
-
     try:
-        from raftchaos.cli.mcp.scans import ScanTools
-        from raftchaos.cli.mcp.server import make_server
+        importlib.import_module("raftchaos.cli.mcp.server")
     except ImportError as error:
         if str(error.name).partition(".")[0] != "mcp":
             raise

@@ -1,11 +1,10 @@
 """`raftchaos merge`: combine the reports of the shards of a scan."""
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
+lazy import msgspec
 
 from raftchaos.cli.options import output_option
 from raftchaos.cli.scan.run import report_option
@@ -13,9 +12,15 @@ from raftchaos.cli.views.output import show
 from raftchaos.common.errors import UsageError
 from raftchaos.reports.formats import format_for_path
 from raftchaos.scan.reports import SCAN_FORMATS, render_scan_report
-
-if TYPE_CHECKING:
-    from raftchaos.scan.results.scan_result import ReportWithResult
+lazy from raftchaos.cli.report_files import check_report, write_report_file
+lazy from raftchaos.cli.scan.files import keep_details
+lazy from raftchaos.cli.views.scan import scan_parts
+lazy from raftchaos.cli.views.scan_findings import FindingsView
+lazy from raftchaos.common.verdict import EXIT_CODES
+lazy from raftchaos.scan.model.cases import Gap
+lazy from raftchaos.scan.results.report import FORMAT_VERSION
+lazy from raftchaos.scan.results.scan_result import ReportWithResult
+lazy from raftchaos.scan.wording.summary import merge_reports
 
 _MAX_REPORT_BYTES: Final = 256 * 1024 * 1024
 _HINT: Final = "write it with `raftchaos scan --shard K/N --report shard-K.json`, using this version of raftchaos"
@@ -39,13 +44,6 @@ def command(files: tuple[Path, ...], reports: tuple[Path, ...], verbose: bool, o
     Examples:
       raftchaos merge shard-1.json shard-2.json --report scan.html
     """
-    from raftchaos.cli.report_files import check_report, write_report_file
-    from raftchaos.cli.scan.files import keep_details
-    from raftchaos.cli.views.scan import scan_parts
-    from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.common.verdict import EXIT_CODES
-    from raftchaos.scan.wording.summary import merge_reports
-
     for file in reports:
         check_report(file, format_for_path(file, SCAN_FORMATS))
         if file.exists() and any(map(file.samefile, files)):
@@ -61,12 +59,6 @@ def command(files: tuple[Path, ...], reports: tuple[Path, ...], verbose: bool, o
 
 
 def _read_shard(file: Path) -> ReportWithResult:
-    import msgspec
-
-    from raftchaos.scan.model.cases import Gap
-    from raftchaos.scan.results.report import FORMAT_VERSION
-    from raftchaos.scan.results.scan_result import ReportWithResult
-
     try:
         with file.open("rb") as stream:
             data = stream.read(_MAX_REPORT_BYTES + 1)

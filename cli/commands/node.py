@@ -3,12 +3,10 @@
 If a majority of the voters is lost, `force-new-cluster` creates a new cluster from one surviving node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -22,11 +20,11 @@ from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.unconfirmed import of_ended_runs
 from raftchaos.common.errors import NotFound, Refused, UsageError
 from raftchaos.common.system.files import absolute_path
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.messages.cluster import NodeRemovalResponse, NodeView
-    from raftchaos.peer.recovery.offline import RecoveryCandidate
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.messages.cluster import NodeRemovalResponse, NodeView
+lazy from raftchaos.common.identity.local_data_dirs import local_data_dirs
+lazy from raftchaos.node.config import default_data_dir
+lazy from raftchaos.peer.recovery.offline import RecoveryCandidate, force_new_cluster, inspect_directory
 
 _DRAIN_POLL_SECONDS: Final = 0.5
 NODE_ARGUMENT = click.argument("name", metavar="NAME", shell_complete=complete_node)
@@ -54,9 +52,6 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
     Example:
       raftchaos node force-new-cluster --data-dir /var/lib/raftchaos
     """
-    from raftchaos.node.config import default_data_dir
-    from raftchaos.peer.recovery.offline import force_new_cluster, inspect_directory
-
     folder = absolute_path(data_dir or (default_data_dir(name) if name else _only_data_dir()))
     candidate = inspect_directory(folder)
     if not confirmed:
@@ -84,8 +79,6 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
 
 def _only_data_dir() -> Path:
     """Return the data directory of this user's only peer on this machine. Raises `UsageError` unless there is one."""
-    from raftchaos.common.identity.local_data_dirs import local_data_dirs
-
     data_dirs = local_data_dirs()
     if len(data_dirs) != 1:
         found = f"the data directories {', '.join(map(str, data_dirs))}" if data_dirs else "no data directory"

@@ -1,12 +1,12 @@
 """`raftchaos objective`: manage the queries in PromQL that the peers forecast."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import asyncio
 
 import click
+lazy from msgspec.structs import replace
 
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
 from raftchaos.cli.options import CommandGroup, client_options, header_option
@@ -14,12 +14,16 @@ from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.objective_insights import findings_lines
 from raftchaos.cli.views.output import escape, show, table
 from raftchaos.common.errors import Conflict, InvalidDocument, Unreachable, UsageError
-
-if TYPE_CHECKING:
-    from raftchaos.analytics.resources.catalog import Catalog
-    from raftchaos.analytics.results.resources import Discovery
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.messages.objectives import ObjectiveView, SavedObjectives
+lazy from raftchaos.analytics.objective_file import read_model, read_objectives, validate_objectives
+lazy from raftchaos.analytics.resources.catalog import Catalog, merge_catalogs
+lazy from raftchaos.analytics.resources.discovery import Group, choices_to_store
+lazy from raftchaos.analytics.resources.discovery import discover as discover_resources
+lazy from raftchaos.analytics.results.resources import Discovery
+lazy from raftchaos.cli.series.prometheus_server import present_values
+lazy from raftchaos.cli.views.resources import describe_discovery
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.messages.objectives import ObjectiveView, SavedObjectives
+lazy from raftchaos.common.system.files import read_text
 
 _DEFAULT_GROUP: Final = "discovered"
 
@@ -104,10 +108,6 @@ def discover(
     Example:
       raftchaos objective discover --prometheus http://prometheus:9090 --apply
     """
-    from raftchaos.analytics.resources.catalog import Catalog, merge_catalogs
-    from raftchaos.analytics.resources.discovery import choices_to_store
-    from raftchaos.cli.views.resources import describe_discovery
-
     server = PrometheusSource(
         url, "up", dict(map(_parse_secret_header, secret_headers)), ca_file, tenant_headers=headers
     )
@@ -224,9 +224,6 @@ def apply(file: Path, group: str | None, no_check: bool, peers: str, output: str
     Example:
       raftchaos objective apply objectives.yaml --group shop
     """
-    from raftchaos.analytics.objective_file import read_objectives
-    from raftchaos.common.system.files import read_text
-
     objectives = read_objectives(read_text(file), str(file))
     saved = call_peer(peers, lambda client: client.save_objectives(objectives, group=group, check=not no_check))
     show(output, saved, *_describe_changes(saved))
@@ -285,12 +282,6 @@ def _check_server_of_group(views: Sequence[ObjectiveView], group: str, url: str)
 
 def _read_catalog(file: Path | None, limits: tuple[str, ...], skip: tuple[str, ...]) -> Catalog:
     """Return the user's catalog, to which the options add."""
-    from msgspec.structs import replace
-
-    from raftchaos.analytics.objective_file import read_model
-    from raftchaos.analytics.resources.catalog import Catalog
-    from raftchaos.common.system.files import read_text
-
     catalog = Catalog() if file is None else read_model(Catalog, read_text(file), str(file))
     return replace(catalog, limits=catalog.limits | dict(map(_parse_limit, limits)), skip=[*catalog.skip, *skip])
 
@@ -304,18 +295,11 @@ def _parse_limit(text: str) -> tuple[str, float]:
 
 
 def _discover_without_peer(server: PrometheusSource, catalog: Catalog, name_prefix: str) -> Discovery:
-    import asyncio
-
-    from raftchaos.analytics.resources import discovery
-    from raftchaos.cli.series.prometheus_server import present_values
-
-    return asyncio.run(discovery.discover(server, catalog, discovery.Group(name_prefix=name_prefix), present_values))
+    return asyncio.run(discover_resources(server, catalog, Group(name_prefix=name_prefix), present_values))
 
 
 def _validate_options(objective: Objective) -> None:
     """Raise UsageError for an invalid objective. The error quotes no value, since one may be a credential."""
-    from raftchaos.analytics.objective_file import validate_objectives
-
     try:
         validate_objectives([objective], "options")
     except InvalidDocument as error:

@@ -1,14 +1,26 @@
 """`raftchaos operator`: the Kubernetes operator, which runs experiments defined as custom resources."""
 
-from __future__ import annotations
-
 from pathlib import Path
+lazy import asyncio
 
 import click
 
 from raftchaos.cli.files import SET_OPTION, read_documents
 from raftchaos.cli.options import CommandGroup, peer_option
 from raftchaos.cli.peers.connection import select_cluster
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.endpoints import Credentials
+lazy from raftchaos.common.identity.service_accounts import PodAccount
+lazy from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT, Kubernetes, in_cluster_url
+lazy from raftchaos.common.schema.names import SYSTEM_NAMESPACES
+lazy from raftchaos.common.system.clock import SystemClock
+lazy from raftchaos.common.system.logs import set_up
+lazy from raftchaos.experiments.validation.loader import parse_suite
+lazy from raftchaos.onboarding.suite_document import folder_suite
+lazy from raftchaos.operator.crds import as_yaml, build_crds
+lazy from raftchaos.operator.main import OperatorSettings, run_operator
+lazy from raftchaos.operator.peer_login import ServiceAccountLogin
+lazy from raftchaos.operator.policy import OperatorPolicy
 
 
 @click.group("operator", cls=CommandGroup)
@@ -24,8 +36,6 @@ def crds_command() -> None:
     Example:
       raftchaos operator crds | kubectl apply -f -
     """
-    from raftchaos.operator.crds import as_yaml, build_crds
-
     print(as_yaml(build_crds()), end="")
 
 
@@ -41,10 +51,6 @@ def suite_command(folder: Path, settings: tuple[str, ...]) -> None:
     Example:
       raftchaos operator suite chaos | kubectl -n shop apply --server-side -f -
     """
-    from raftchaos.experiments.validation.loader import parse_suite
-    from raftchaos.onboarding.suite_document import folder_suite
-    from raftchaos.operator.crds import as_yaml
-
     document = folder_suite(folder, read_documents([folder], settings, environment=False))
     parse_suite(document, str(folder))
     print(as_yaml([document]), end="")
@@ -138,19 +144,6 @@ def run_command(
       raftchaos operator run --listen 0.0.0.0:9443 --peer raftchaos-0.raftchaos:7480,raftchaos-1.raftchaos:7480
       raftchaos operator run --kubernetes http://127.0.0.1:8001     with `kubectl proxy`, outside of Kubernetes
     """
-    import asyncio
-
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.endpoints import Credentials
-    from raftchaos.common.identity.service_accounts import PodAccount
-    from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT, Kubernetes, in_cluster_url
-    from raftchaos.common.schema.names import SYSTEM_NAMESPACES
-    from raftchaos.common.system.clock import SystemClock
-    from raftchaos.common.system.logs import set_up
-    from raftchaos.operator.main import OperatorSettings, run_operator
-    from raftchaos.operator.peer_login import ServiceAccountLogin
-    from raftchaos.operator.policy import OperatorPolicy
-
     target_limits = {
         name: limit for name, limit in (("maxNodes", max_nodes), ("maxPods", max_pods)) if limit is not None
     }

@@ -1,7 +1,5 @@
 """`raftchaos peer`: run a peer on this machine."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from pathlib import Path
@@ -10,6 +8,10 @@ import click
 
 from raftchaos.common.network.address import DEFAULT_API
 from raftchaos.node.config import DEFAULT_RAFT_LISTEN, LOG_FORMATS, LOG_LEVELS, peer_settings, read_config
+lazy from raftchaos.common.identity.unix_socket import server_socket_path, usage_lock_path
+lazy from raftchaos.common.identity.usage_lock import UsageLock
+lazy from raftchaos.node.joining.handover import Handover
+lazy from raftchaos.peer import start
 
 
 @click.command("peer")
@@ -153,8 +155,6 @@ def command(
       raftchaos peer --name node-2 --listen 127.0.0.1:7482 --raft-listen 127.0.0.1:7483 --join 127.0.0.1:7480
       raftchaos peer --name node-3 --listen 127.0.0.1:7484 --raft-listen 127.0.0.1:7485 --join 127.0.0.1:7480
     """
-    from raftchaos.node.joining.handover import Handover
-
     handover = Handover() if check_reload else Handover.receive()
     config_values = handover.config
     if config_values is None and config is not None:
@@ -162,10 +162,6 @@ def command(
     flag_values = {name.replace("_", "-"): value for name, value in flags.items()}
     with contextlib.ExitStack() as cleanup:
         settings = peer_settings(flag_values, config_values, config)
-
-        from raftchaos.common.identity.unix_socket import server_socket_path, usage_lock_path
-        from raftchaos.common.identity.usage_lock import UsageLock
-        from raftchaos.peer import start
 
         if check_reload:
             start.check_reload(settings, config_values, check_reload)

@@ -4,8 +4,6 @@ A proxy relays a service's connections to one of its dependencies. Network and p
 traffic.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click
@@ -15,6 +13,10 @@ from raftchaos.cli.options import CommandGroup, client_options
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, show, table
 from raftchaos.common.network.address import parse_address, parse_port_range, parse_service
+lazy from raftchaos.common.identity.certificates import certificate_to_pem, load_certificates, subject_alt_names
+lazy from raftchaos.common.subprocesses.trust_stores import system_ca_bundles, write_trust_stores
+lazy from raftchaos.common.system.files import read_bytes
+lazy from raftchaos.proxy.tls import pod_certificates
 
 
 @click.group("proxy", cls=CommandGroup)
@@ -151,11 +153,6 @@ def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None
     Example:
       raftchaos proxy trust api.stripe.com api.openai.com
     """
-    from raftchaos.common.identity.certificates import certificate_to_pem, load_certificates, subject_alt_names
-    from raftchaos.common.subprocesses.trust_stores import system_ca_bundles, write_trust_stores
-    from raftchaos.common.system.files import read_bytes
-    from raftchaos.proxy.tls import pod_certificates
-
     subject_alt_names(hosts)  # This raises an error if a host name is invalid.
     trusted_pem = Path(system_ca_bundles()[0]).read_bytes() + b"\n"
     trusted_pem += b"".join(

@@ -1,9 +1,7 @@
 """`raftchaos reload`: restart or upgrade a peer without interrupting the traffic through its proxies."""
 
-from __future__ import annotations
-
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
@@ -15,11 +13,9 @@ from raftchaos.cluster.state.unconfirmed import left_behind
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError, Unreachable, UsageError
 from raftchaos.common.text import join_names
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.messages.cluster import ClusterStatus, ReloadResponse
-    from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.messages.cluster import ClusterStatus, ReloadResponse
+lazy from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
 
 _RETURN_TIMEOUT_SECONDS: Final = 60.0
 _POLL_INTERVAL_SECONDS: Final = 0.2

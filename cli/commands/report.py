@@ -1,7 +1,5 @@
 """`raftchaos report`: write the report of a finished task for people, CI or other tools."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

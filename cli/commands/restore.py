@@ -1,7 +1,5 @@
 """`raftchaos restore`: create a new cluster from a backup, or from the data directory of an early release."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click
@@ -12,6 +10,12 @@ from raftchaos.cli.views.output import escape, show
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.common.system.files import absolute_path
 from raftchaos.node.config import DEFAULT_RAFT_LISTEN
+lazy from raftchaos.common.system.clock import SystemClock
+lazy from raftchaos.node.config import check_name, default_name
+lazy from raftchaos.node.joining.join import advertised_address
+lazy from raftchaos.peer.conversion.former_scans import SCANS_FILE
+lazy from raftchaos.peer.recovery.earlier_release import restore_directory
+lazy from raftchaos.peer.recovery.offline import read_backup, restore
 
 
 @click.command("restore")
@@ -56,13 +60,6 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
       raftchaos restore cluster.backup --data-dir /var/lib/raftchaos --name node-1
       raftchaos peer --data-dir /var/lib/raftchaos --name node-1
     """
-    from raftchaos.common.system.clock import SystemClock
-    from raftchaos.node.config import check_name, default_name
-    from raftchaos.node.joining.join import advertised_address
-    from raftchaos.peer.conversion.former_scans import SCANS_FILE
-    from raftchaos.peer.recovery.earlier_release import restore_directory
-    from raftchaos.peer.recovery.offline import read_backup, restore
-
     address = advertised_address(raft_listen, advertise)
     if name:
         check_name(name, "--name")

@@ -1,7 +1,5 @@
 """`raftchaos resume`: lift a halt, which is the emergency stop that keeps experiments from starting."""
 
-from __future__ import annotations
-
 import click
 
 from raftchaos.cli.options import client_options

@@ -3,13 +3,12 @@
 An experiment is submitted to a peer, where it becomes a task. Those of a table are submitted together, as a suite run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+lazy from rich.console import RenderableType
 
 from raftchaos.cli.files import APPLICATION_OPTION, FILES_ARGUMENT, SET_OPTION, experiments_of, read_documents, suite_of
 from raftchaos.cli.options import client_options, duration_seconds
@@ -19,19 +18,33 @@ from raftchaos.cli.report_files import REPORTS_HELP
 from raftchaos.cli.tasks.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
 from raftchaos.cli.views.output import escape, print_note, quoted_command, sanitize, show
 from raftchaos.common.errors import Conflict, RaftchaosError, Refused, UsageError
+lazy from raftchaos.cli.commands.schedule import schedule_parts
+lazy from raftchaos.cli.signals import cancel_on_signal
+lazy from raftchaos.cli.tasks.attended_suite import run_attended, submit_suite
+lazy from raftchaos.cli.tasks.hints import collect_corrections, unused_proxy_warnings, warn_about_unused_proxies
+lazy from raftchaos.cli.tasks.runner import owned_tasks
+lazy from raftchaos.cli.tasks.suite_output import present_partial_results, present_results
+lazy from raftchaos.cli.tasks.suite_watcher import SuiteResults
+lazy from raftchaos.cli.tasks.task_reports import add_moved_metrics, failure_cause_parts, report_to_show
+lazy from raftchaos.cli.views.dry_run import preview_parts
+lazy from raftchaos.cli.views.reverts import unconfirmed_parts
+lazy from raftchaos.cli.views.suite import plan_parts, submission_parts
+lazy from raftchaos.cli.views.task import task_exit_code, task_parts
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.messages.schedules import ScheduleView
+lazy from raftchaos.dependency_table.estimate import estimate_seconds
+lazy from raftchaos.dependency_table.history_text import history_notes
+lazy from raftchaos.dependency_table.single_cell import single_cell
+lazy from raftchaos.dependency_table.suite_outcome import cell_exit_code
+lazy from raftchaos.dependency_table.text import cell_subject, remarks
 lazy from raftchaos.experiments.files.submission import cell_positions, scenarios_of, with_repaired
+lazy from raftchaos.experiments.table_cells import CellFinding, TableCell
+lazy from raftchaos.experiments.validation.cell import acceptance_in
+lazy from raftchaos.experiments.validation.loader import Document, parse_suite
 lazy from raftchaos.probes.catalog import service
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.messages.schedules import ScheduleView
-    from raftchaos.experiments.table_cells import TableCell
-    from raftchaos.experiments.validation.loader import Document
-    from raftchaos.verdicts.report.junit import MissingReport
-    from raftchaos.verdicts.results.report import TaskReport
-    from raftchaos.verdicts.results.tasks import PreviewResponse, TaskView
+lazy from raftchaos.verdicts.report.junit import MissingReport
+lazy from raftchaos.verdicts.results.report import TaskReport
+lazy from raftchaos.verdicts.results.tasks import PreviewResponse, TaskView
 
 EXIT_CODES_BY_SEVERITY = (0, 4, 1, 6)
 """The exit codes from best to worst: passed (0), no verdict (4), failed (1), and a fault was not reverted (6).
@@ -132,13 +145,9 @@ def command(
     # The peer of the application's project holds the secrets that the application refers to.
     peers = _choose_peers(peers, files if application is None else [application], experiments, scheduled_experiments)
     name_remote_cluster(peers)
-    from raftchaos.cli.signals import cancel_on_signal
-
     if dry_run:
         return _dry_run(experiments, documents, suite, peers, output)
     if scheduled_experiments:
-        from raftchaos.cli.commands.schedule import schedule_parts
-
         experiments = immediate_experiments
         if not experiments and (wait or reports):
             name = scheduled_experiments[0].name
@@ -183,10 +192,6 @@ def _has_table(experiments: Sequence[Document], documents: Sequence[Document]) -
 
 
 def _detach(suite: Mapping[str, Any], options: WaitOptions, peers: str, output: str) -> int:
-    from raftchaos.cli.signals import cancel_on_signal
-    from raftchaos.cli.tasks.attended_suite import submit_suite
-    from raftchaos.cli.views.suite import submission_parts
-
     view = call_peer(peers, lambda client: cancel_on_signal(submit_suite(client, suite, options, attended=False)))
     show(output, {"suiteRun": view}, *submission_parts(view))
     return 0
@@ -194,12 +199,6 @@ def _detach(suite: Mapping[str, Any], options: WaitOptions, peers: str, output: 
 
 def _run_suite(suite: Mapping[str, Any], options: WaitOptions, peers: str, output: str) -> int:
     """Run a suite, wait for it, show its table, and return the exit code."""
-    from raftchaos.cli.signals import cancel_on_signal
-    from raftchaos.cli.tasks.attended_suite import run_attended
-    from raftchaos.cli.tasks.hints import collect_corrections
-    from raftchaos.cli.tasks.suite_output import present_partial_results, present_results
-    from raftchaos.cli.tasks.suite_watcher import SuiteResults
-
     results = SuiteResults(needs_reports=bool(options.reports))
     finished_tasks: list[TaskView] = []
 
@@ -232,11 +231,6 @@ def _run_and_show(
     experiments: Sequence[Document], documents: Sequence[Document], wait_options: WaitOptions, peers: str, output: str
 ) -> int:
     """Run the experiments, wait for them, show their results, and return the exit code."""
-    from raftchaos.cli.signals import cancel_on_signal
-    from raftchaos.cli.tasks.hints import collect_corrections
-    from raftchaos.cli.tasks.task_reports import add_moved_metrics
-    from raftchaos.cli.views.task import task_exit_code
-
     finished_tasks: list[TaskView] = []
     written_reports: list[TaskReport | MissingReport] = []
 
@@ -270,12 +264,6 @@ def _print_corrections(corrections: Sequence[str]) -> None:
 
 def _conclude_cell(peers: str, experiment: Document, task: TaskView, task_code: int) -> int:
     """Say whether a single cell has changed, is accepted or does not apply, and return its exit code."""
-    from raftchaos.dependency_table.history_text import history_notes
-    from raftchaos.dependency_table.single_cell import single_cell
-    from raftchaos.dependency_table.suite_outcome import cell_exit_code
-    from raftchaos.dependency_table.text import cell_subject, remarks
-    from raftchaos.experiments.table_cells import CellFinding
-    from raftchaos.experiments.validation.cell import acceptance_in
 
     async def fetch_cell(client: Client) -> TableCell | None:
         report = await client.report(task.id, anomalies=False, moved_metrics=False)
@@ -345,10 +333,6 @@ def _choose_peers(
 
 def _result_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[RenderableType]:
     """Return the details of a single task, or the verdicts of several tasks followed by the causes of the failures."""
-    from raftchaos.cli.tasks.task_reports import failure_cause_parts, report_to_show
-    from raftchaos.cli.views.reverts import unconfirmed_parts
-    from raftchaos.cli.views.task import task_parts
-
     if len(tasks) == 1:
         return task_parts(tasks[0], report_to_show(peers, output, tasks[0]))
     unconfirmed_faults = [fault for task in tasks for fault in task.unconfirmed_faults]
@@ -363,17 +347,11 @@ def _dry_run(
     output: str,
 ) -> int:
     """Show what the experiments would do. Return the exit code, which is 0 only if all would be accepted."""
-    from raftchaos.cli.views.dry_run import preview_parts
-
     previews, warnings = call_peer(peers, lambda client: _preview(client, experiments, documents))
     data: dict[str, object] = {"previews": previews}
     parts = [part for preview in previews for part in preview_parts(preview)]
     parts += [f"[yellow]{escape(warning)}[/]" for warning in warnings]
     if suite is not None:
-        from raftchaos.cli.views.suite import plan_parts
-        from raftchaos.dependency_table.estimate import estimate_seconds
-        from raftchaos.experiments.validation.loader import parse_suite
-
         resolved = parse_suite(suite, "the suite").suite
         seconds = sum(map(estimate_seconds, resolved.experiments))
         data["estimatedSeconds"] = seconds
@@ -411,9 +389,6 @@ async def _submit_without_waiting(
     If the command is interrupted during that delay, the tasks are cancelled, because the user has not seen their IDs
     yet.
     """
-    from raftchaos.cli.tasks.hints import warn_about_unused_proxies
-    from raftchaos.cli.tasks.runner import owned_tasks
-
     async with owned_tasks(
         client, submit_experiments(client, experiments, documents, [], cancel_on_error=False), []
     ) as views:
@@ -425,8 +400,6 @@ async def _preview(
     client: Client, experiments: Sequence[Document], documents: Sequence[Document]
 ) -> tuple[list[PreviewResponse], list[str]]:
     """Return a preview of each experiment, and a warning for each of their proxies that no client uses."""
-    from raftchaos.cli.tasks.hints import unused_proxy_warnings
-
     previews = [
         await client.preview(experiment.source_data, scenarios=scenarios_of(experiment, documents))
         for experiment in experiments

@@ -3,14 +3,13 @@
 `raftchaos.scan.workflow` does the work. This module declares the options and prints the result.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
+lazy from msgspec.structs import replace
 
 from raftchaos.cli.compose_options import with_repeatable_compose_options
 from raftchaos.cli.options import output_option
@@ -37,13 +36,22 @@ from raftchaos.cli.scan.run import (
 from raftchaos.cli.views.output import escape, print_note, sanitize, show
 from raftchaos.reports.formats import format_for_path
 from raftchaos.scan.reports import SCAN_FORMATS, render_scan_report
-
-if TYPE_CHECKING:
-    from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.scan.inputs.plan import ScanPlan
-    from raftchaos.scan.results.report import ScanReport
-    from raftchaos.scan.results.scan_result import ScanResult
-    from raftchaos.scan.workflow.scan import Scan
+lazy from raftchaos.cli.report_files import check_report, write_report_file
+lazy from raftchaos.cli.scan.files import find_project_file, keep_details, write_accepted
+lazy from raftchaos.cli.scan.replay import replay_arguments
+lazy from raftchaos.cli.views.scan import scan_parts
+lazy from raftchaos.cli.views.scan_findings import FindingsView
+lazy from raftchaos.common.verdict import EXIT_CODES
+lazy from raftchaos.scan.inputs.plan import ScanPlan
+lazy from raftchaos.scan.model.cases import Gap
+lazy from raftchaos.scan.results.report import ScanReport
+lazy from raftchaos.scan.results.scan_result import ScanResult
+lazy from raftchaos.scan.results.verdict import Policy
+lazy from raftchaos.scan.wording.accepted import updated_entries
+lazy from raftchaos.scan.wording.coverage import describe_destinations, describe_skipped
+lazy from raftchaos.scan.wording.summary import with_result
+lazy from raftchaos.scan.wording.traffic import traffic_lines
+lazy from raftchaos.scan.workflow.scan import Scan
 
 _MIN_COVERAGE_PERCENT: Final = 50
 """The default of `ScanPlan`, whose import would slow down `--help`."""
@@ -377,11 +385,6 @@ def command(**values: Any) -> int:
       raftchaos scan -- python import_orders.py
       raftchaos scan --enqueue ./enqueue.py --done done.log -- celery -A shop worker
     """
-    from raftchaos.cli.report_files import check_report
-    from raftchaos.cli.scan.replay import replay_arguments
-    from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.common.verdict import EXIT_CODES
-
     options = ScanOptions(**values)
     if options.config is not None:
         print_note(sanitize(f"Using the settings in {options.config}."))
@@ -404,11 +407,6 @@ def command(**values: Any) -> int:
 
 
 def _update_accepted(file: Path, result: ScanResult, plan: ScanPlan) -> None:
-    from raftchaos.cli.scan.files import write_accepted
-    from raftchaos.scan.model.cases import Gap
-    from raftchaos.scan.results.verdict import Policy
-    from raftchaos.scan.wording.accepted import updated_entries
-
     if result.stopped_by is Gap.CANCELLED:
         print_note(sanitize(f"{file} is unchanged, because the scan was cancelled."))
         return
@@ -432,13 +430,6 @@ def plan_from_arguments(arguments: Sequence[str], password: str | None = None) -
 
 def _show_result(scan: Scan, result: ScanResult, options: ScanOptions, findings: FindingsView) -> ScanReport:
     """Print the result, write the files that the user asked for, and return the report."""
-    from msgspec.structs import replace
-
-    from raftchaos.cli.report_files import write_report_file
-    from raftchaos.cli.scan.files import find_project_file, keep_details
-    from raftchaos.cli.views.scan import scan_parts
-    from raftchaos.scan.wording.summary import with_result
-
     project_file = find_project_file(options.config, options.accepted, options.application)
     report = with_result(replace(scan.report(), project_file=project_file), result)
     print_scan_notes(scan)
@@ -453,9 +444,6 @@ def _show_result(scan: Scan, result: ScanResult, options: ScanOptions, findings:
 
 
 def _show_dry_run(scan: Scan, output: str) -> None:
-    from raftchaos.scan.wording.coverage import describe_destinations, describe_skipped
-    from raftchaos.scan.wording.traffic import traffic_lines
-
     source = scan.source
     skipped = [] if source is None else source.skipped_requests
     flows = [] if source is None else source.generated_flows

@@ -3,11 +3,10 @@
 A firing either starts a task or is skipped, in which case the reason is recorded.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
+lazy from rich.console import RenderableType
 
 from raftchaos.cli.completion import complete_schedule
 from raftchaos.cli.options import CommandGroup, client_options
@@ -15,11 +14,7 @@ from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import colorize, escape, format_local, show, table
 from raftchaos.cli.views.task import task_parts
 from raftchaos.experiments.statuses import ConcurrencyPolicy
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftchaos.client.messages.schedules import ScheduleView
+lazy from raftchaos.client.messages.schedules import ScheduleView
 
 SCHEDULE_ARGUMENT = click.argument("name", shell_complete=complete_schedule)
 _POLICY_DESCRIPTIONS: Final = {

@@ -3,11 +3,9 @@
 The overview includes the Raft leader and quorum, the tasks, undelivered notifications, and any halt.
 """
 
-from __future__ import annotations
-
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 from msgspec.structs import replace
@@ -23,11 +21,11 @@ from raftchaos.cli.views.reverts import unconfirmed_parts
 from raftchaos.cli.views.warnings import group_warnings, next_limit_lines, report_ages_text, unchecked_lines
 from raftchaos.common.errors import Unreachable
 from raftchaos.common.text import format_names
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.messages.cluster import ClusterStatus, NodeView
-    from raftchaos.raft.quorum import Quorum
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.messages.cluster import ClusterStatus, NodeView
+lazy from raftchaos.client.state_difference import describe_difference, difference_remedy
+lazy from raftchaos.raft.no_quorum import full_disk_remedy
+lazy from raftchaos.raft.quorum import Quorum
 
 _STARTUP_TIMEOUT_SECONDS: Final = 60.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
@@ -97,8 +95,6 @@ def _with_warnings_of(node: str, status: ClusterStatus) -> ClusterStatus:
 
 def status_parts(status: ClusterStatus) -> list[Any]:
     """Return the table and the notes that describe the cluster as one peer sees it."""
-    from raftchaos.raft.no_quorum import full_disk_remedy
-
     quorum = status.quorum
     rows = table("", "")
     rows.show_header = False
@@ -152,8 +148,6 @@ def _voters_text(quorum: Quorum) -> str:
 
 def status_notes(status: ClusterStatus) -> list[Any]:
     """Return a line for each halt, problem and warning, and each fault that is active here or was left behind."""
-    from raftchaos.client.state_difference import describe_difference, difference_remedy
-
     parts: list[Any] = []
     if (difference := status.state_difference) is not None:
         parts.append(f"[red]error[/] {escape(describe_difference(difference))}")

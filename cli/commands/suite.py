@@ -1,11 +1,8 @@
 """`raftchaos suite`: manage the suites that the cluster runs by itself, and read the reports of their runs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -26,11 +23,17 @@ from raftchaos.cli.views.suite import (
 )
 from raftchaos.common.errors import Conflict, NotFound, Unreachable
 from raftchaos.common.hints import InspectWith, RunCommand
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.messages.reverts import RevertConfirmation
-    from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView, SuiteView
+lazy from raftchaos.cli.signals import cancel_on_signal
+lazy from raftchaos.cli.tasks.runner import WaitTimeoutError
+lazy from raftchaos.cli.tasks.suite_output import present_partial_results, present_results
+lazy from raftchaos.cli.tasks.suite_watcher import SuiteResults, SuiteWatcher
+lazy from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.messages.reverts import RevertConfirmation
+lazy from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView, SuiteView
+lazy from raftchaos.common.errors import RaftchaosError
+lazy from raftchaos.dependency_table.estimate import estimate_seconds
+lazy from raftchaos.experiments.validation.loader import parse_suite
 
 SUITE_ARGUMENT = click.argument("name", shell_complete=complete_suite)
 RUN_ARGUMENT = click.argument("name", metavar="NAME|RUN", shell_complete=complete_suite_run)
@@ -76,9 +79,6 @@ def save(
       raftchaos suite save chaos
       raftchaos suite save chaos --replace
     """
-    from raftchaos.dependency_table.estimate import estimate_seconds
-    from raftchaos.experiments.validation.loader import parse_suite
-
     document = suite_of(files, read_documents(files, settings, application=application))
     parsed = parse_suite(document, "the suite")
     resolved = parsed.suite
@@ -131,9 +131,6 @@ def show_(name: str, reports: tuple[Path, ...], peers: str, output: str) -> None
       raftchaos suite show chaos
       raftchaos suite show chaos-1a2b3c4d --report report.html
     """
-    from raftchaos.cli.tasks.suite_output import present_results
-    from raftchaos.cli.tasks.suite_watcher import SuiteResults, SuiteWatcher
-
     for file in reports:
         check_report(file)
     results = SuiteResults(needs_reports=bool(reports))
@@ -192,12 +189,6 @@ def watch(name: str, timeout: float | None, reports: tuple[Path, ...], peers: st
     Example:
       raftchaos suite watch chaos --report junit.xml
     """
-    from raftchaos.cli.signals import cancel_on_signal
-    from raftchaos.cli.tasks.runner import WaitTimeoutError
-    from raftchaos.cli.tasks.suite_output import present_partial_results, present_results
-    from raftchaos.cli.tasks.suite_watcher import SuiteResults, SuiteWatcher
-    from raftchaos.common.errors import RaftchaosError
-
     for file in reports:
         check_report(file)
     results = SuiteResults(needs_reports=bool(reports))
@@ -243,7 +234,6 @@ def cancel(name: str, reason: str, peers: str, output: str) -> int:
     Example:
       raftchaos suite cancel chaos --reason "a release is due"
     """
-    from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
 
     async def cancel_runs(client: Client) -> tuple[list[SuiteRunView], str | None, RevertConfirmation | None]:
         # The newest comes first, so that no waiting run takes the place of the current one.

@@ -1,12 +1,11 @@
 """`raftchaos task`: inspect and control tasks, which are the experiments that the cluster has accepted."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from contextlib import aclosing
 
 import click
 
@@ -19,10 +18,9 @@ from raftchaos.cli.views.output import emit, escape, show, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_parts
 from raftchaos.cli.views.task import task_exit_code, task_parts, tasks_table
 from raftchaos.common import limits
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
-    from raftchaos.verdicts.results.tasks import TaskView
+lazy from raftchaos.cli.tasks.runner import wait_timeout_error, watch_task
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.verdicts.results.tasks import TaskView
 
 TASK_ARGUMENT = click.argument("task", metavar="TASK", shell_complete=complete_task)
 """The argument that selects a task: its ID, a unique prefix of its ID, or the name of its experiment.
@@ -88,8 +86,6 @@ def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
     Example:
       raftchaos task watch checkout-resilience-1a2b3c4d
     """
-    from raftchaos.cli.tasks.runner import watch_task
-
     if output == "json":
         return task_exit_code(
             call_peer(peers, lambda client: with_task_id(client, task, partial(_stream_events, client, timeout)))
@@ -103,10 +99,6 @@ def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
 
 async def _stream_events(client: Client, timeout: float | None, task: str) -> TaskView:
     """Print the task's events as JSON lines as they arrive, and return the task once it has ended."""
-    from contextlib import aclosing
-
-    from raftchaos.cli.tasks.runner import wait_timeout_error
-
     try:
         async with asyncio.timeout(timeout), aclosing(client.watch(task)) as events:
             async for event in events:

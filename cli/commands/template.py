@@ -1,18 +1,18 @@
 """`raftchaos template`: list and print the experiments that come with raftchaos."""
 
-from __future__ import annotations
-
 import click
 
 from raftchaos.cli.options import output_option
 from raftchaos.cli.views.output import emit, escape, show, table
 from raftchaos.common.errors import NotFound
 from raftchaos.experiments import scenarios
+lazy from raftchaos.common.schema.errors import spelling_hint
+lazy from raftchaos.experiments.spec import templates
+lazy from raftchaos.experiments.spec.templates import TEMPLATES
+lazy from raftchaos.experiments.validation.loader import load_documents
 
 
 def _names() -> list[str]:
-    from raftchaos.experiments.spec.templates import TEMPLATES
-
     return [*TEMPLATES, *scenarios.names()]
 
 
@@ -33,9 +33,6 @@ def command(name: str, list_: bool, output: str) -> None:
       raftchaos template zone-outage > experiment.yaml
       raftchaos template flapping | raftchaos run - --wait
     """
-    from raftchaos.common.schema.errors import spelling_hint
-    from raftchaos.experiments.spec.templates import TEMPLATES
-
     if list_:
         _list_templates(output)
         return
@@ -43,8 +40,6 @@ def command(name: str, list_: bool, output: str) -> None:
     if text is None:
         raise NotFound(f"there is no template {name!r}", hint=spelling_hint(name, _names()))
     if output == "json":
-        from raftchaos.experiments.validation.loader import load_documents
-
         documents = load_documents(text, name)
         show(output, [document.data for document in documents] if len(documents) > 1 else documents[0].data)
     else:
@@ -52,8 +47,6 @@ def command(name: str, list_: bool, output: str) -> None:
 
 
 def _list_templates(output: str) -> None:
-    from raftchaos.experiments.spec import templates
-
     descriptions = templates.descriptions() | scenarios.descriptions()
     rows = table("template", "description", no_wrap=["template"])
     for name, description in descriptions.items():

@@ -3,10 +3,7 @@
 A token is issued either to a caller or, as a join token, to a new peer.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -17,10 +14,10 @@ from raftchaos.cli.views.output import escape, format_utc, print_note, show, tab
 from raftchaos.common.errors import Conflict, UsageError
 from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.system.files import write_atomically
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.messages.access import IssuedToken, JoinTokenView, Role, TokenView
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.messages.access import IssuedToken, JoinTokenView, Role, TokenView
+lazy from raftchaos.common.identity.certificates import create_csr, key_to_pem, new_key
+lazy from raftchaos.node.config import join_command
 
 
 @click.group("token", cls=CommandGroup)
@@ -103,7 +100,6 @@ def create(
 
 def _create_join_token(lifetime: float | None, single_use: bool, peers: str, output: str) -> None:
     """Create a join token, and print the command that uses it."""
-    from raftchaos.node.config import join_command
 
     async def request(client: Client) -> tuple[IssuedToken, list[str]]:
         """Return the token, and the API addresses of the peer that was called and of the other voters."""
@@ -126,8 +122,6 @@ def _create_join_token(lifetime: float | None, single_use: bool, peers: str, out
 
 def _create_certificate(name: str, role: Role, lifetime: float | None, file: Path, peers: str, output: str) -> None:
     """Generate a key, have the cluster certify it, and write the key and the certificate to `file`."""
-    from raftchaos.common.identity.certificates import create_csr, key_to_pem, new_key
-
     if file.exists():
         raise Conflict(f"{file} already exists", hint="name another file")
     key = new_key()

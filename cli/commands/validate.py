@@ -1,7 +1,5 @@
 """`raftchaos validate`: check experiment files without a cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click
@@ -9,6 +7,7 @@ import click
 from raftchaos.cli.files import APPLICATION_OPTION, FILES_ARGUMENT, SET_OPTION, read_documents
 from raftchaos.cli.options import output_option
 from raftchaos.cli.views.output import escape, show
+lazy from raftchaos.experiments.validation.loader import resolve
 
 
 @click.command("validate")
@@ -26,8 +25,6 @@ def command(files: tuple[Path, ...], settings: tuple[str, ...], application: Pat
     Example:
       raftchaos validate experiment.yaml scenarios.yaml
     """
-    from raftchaos.experiments.validation.loader import resolve
-
     documents = read_documents(files, settings, environment=False, application=application)
     resolve(documents)  # Raises an error if the documents do not fit together.
     summaries = [

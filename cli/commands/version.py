@@ -1,7 +1,5 @@
 """`raftchaos version`: print the version, like `raftchaos --version`."""
 
-from __future__ import annotations
-
 import click
 
 from raftchaos._version import VERSION

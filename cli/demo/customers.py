@@ -4,8 +4,6 @@ This is an open-loop load. Each request starts on schedule, whether or not earli
 shop receives as many requests as a fast one.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

@@ -5,8 +5,6 @@ of a shop, and kills the cluster's leader during the second. Its last result is 
 which runs beside the other parts because it mostly waits. Finally, it verifies that no fault or process is left behind.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """The demo's forecast. A cluster that is seconds old has no history, so that of a filling disk is generated."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """What the demo reports while it runs. Each result is reported once, in the order of the README."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, auto
 

@@ -4,8 +4,6 @@ The leader is one of the cluster's peers. Its data plane survives when the main 
 the fault that the peer had injected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

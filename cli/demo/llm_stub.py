@@ -12,8 +12,6 @@ In this example, port 9101 is a raftchaos proxy that forwards to the model.
 With `--fall-back`, the chat service returns a canned reply if the model's response is missing or incomplete.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

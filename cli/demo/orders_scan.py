@@ -1,7 +1,5 @@
 """The last part of the demo: a scan of the shop's orders service, which knows nothing of raftchaos."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

@@ -4,8 +4,6 @@ The shop consists of two services, *front* and *payments*. The front service han
 the payments service through the peers' proxies.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path

@@ -15,8 +15,6 @@ payments service imitates an external provider: it serves HTTPS under this machi
 certificate to FILE.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -1,7 +1,5 @@
 """`raftchaos init --all`: write the experiments of every running service, each into its own folder."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Sequence

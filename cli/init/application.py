@@ -1,7 +1,5 @@
 """The options with which `raftchaos init` learns the application's requests and login, and its advice about them."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The time that a run of the experiments of `raftchaos init` will take."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

@@ -1,17 +1,12 @@
 """The notes that all ways of `raftchaos init` print, above all about files."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.kept_files import print_kept_files
 from raftchaos.cli.views.output import print_note, sanitize
-
-if TYPE_CHECKING:
-    from raftchaos.onboarding.project_files import WrittenFiles
+lazy from raftchaos.onboarding.project_files import WrittenFiles
 
 
 def has_terminal() -> bool:

@@ -4,21 +4,17 @@ An experiment cannot run a flow, and does not know a document's login. So unless
 experiments probe reads that the scan has sent, and that turn out to work by themselves.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from raftchaos.common.errors import UsageError
 from raftchaos.onboarding.application import ApplicationInput, draft_application
 from raftchaos.onboarding.credentials import command_has_credential
 from raftchaos.onboarding.http_request import HttpRequest
-
-if TYPE_CHECKING:
-    from raftchaos.onboarding.application import ApplicationDraft
-    from raftchaos.onboarding.experiments import HealthCriteria
-    from raftchaos.scan.results.scan_result import ScanResult
+lazy from raftchaos.onboarding.application import ApplicationDraft
+lazy from raftchaos.onboarding.experiments import HealthCriteria
+lazy from raftchaos.scan.results.scan_result import ScanResult
 
 _FIXED_READ: Final = re.compile(r"GET (/[\w./-]*)")
 """The name of a read whose path has no variable."""

@@ -1,11 +1,9 @@
 """The interactive prompts of `raftchaos init`: the service's command, page and login, and the user's consents."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -15,10 +13,7 @@ from raftchaos.common.errors import UsageError
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.login import FormCredentials
 from raftchaos.onboarding.service import parse_service_location
-
-if TYPE_CHECKING:
-    from raftchaos.onboarding.service import Service
-
+lazy from raftchaos.onboarding.service import Service
 
 _CONSENT_QUESTIONS: Final = {
     Consent.CLOSE_DATABASE_CONNECTIONS: (

@@ -5,14 +5,12 @@ document. The scan then starts it under capture, because it must see each connec
 If there are only flows, the scan comes first, because it finds the requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import click
 
@@ -26,11 +24,13 @@ from raftchaos.common.schema.yaml_writer import as_yaml
 from raftchaos.onboarding.credentials import command_has_credential
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.results.scan_result import ReportWithResult, ScanResult
-
-if TYPE_CHECKING:
-    from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.scan.inputs.plan import ScanPlan
-    from raftchaos.scan.workflow.scan import Scan
+lazy from raftchaos.cli.scan.files import keep_details
+lazy from raftchaos.cli.views.scan import scan_parts
+lazy from raftchaos.cli.views.scan_findings import FindingsView
+lazy from raftchaos.scan.inputs.plan import START_TIMEOUT_SECONDS, ScanPlan
+lazy from raftchaos.scan.wording.summary import with_result
+lazy from raftchaos.scan.workflow.scan import Scan
+lazy from raftchaos.scan.workloads.http.service import running_compose_service, running_service
 
 _CONFIG_HEADER: Final = """\
 # `raftchaos scan` repeats this scan. Add any of its options, as in `skip-check: [isolation]` or `allow-writes: true`.
@@ -74,9 +74,6 @@ class ScanOptions(NamedTuple):
 @contextlib.contextmanager
 def service_running(origin: str, options: ScanOptions) -> Iterator[None]:
     """Run the service for the duration of a block that may prompt. `running_service` lists the errors."""
-    from raftchaos.scan.inputs.plan import START_TIMEOUT_SECONDS
-    from raftchaos.scan.workloads.http.service import running_compose_service, running_service
-
     if not options.starts_service:  # The user runs the service.
         yield
         return
@@ -133,9 +130,6 @@ def saved_scan_arguments(config_file: Path, options: ScanOptions) -> list[str]:
 
 def run_saved_scan(plan: ScanPlan, output: str, findings: FindingsView) -> tuple[ReportWithResult, str]:
     """Run the saved scan, and return its report and the service's origin. Print the report only if interrupted."""
-    from raftchaos.cli.scan.files import keep_details
-    from raftchaos.cli.views.scan import scan_parts
-    from raftchaos.scan.wording.summary import with_result
 
     def show_partial_result(scan: Scan, result: ScanResult) -> None:
         report = with_result(scan.report(), result)

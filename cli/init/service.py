@@ -1,7 +1,5 @@
 """`raftchaos init --service`: write the experiments for a service that is already running. It injects no fault."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The options of `raftchaos init --all` that concern one service, whose values begin with `SERVICE=`."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

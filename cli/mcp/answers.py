@@ -4,8 +4,6 @@ The results are condensed versions of the API's responses, because an assistant'
 in seconds. Field names are part of the tools' output, so they must stay stable.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

@@ -3,8 +3,6 @@
 They run `raftchaos scan` as the user would, so its credentials and its checks of the settings are the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import tempfile

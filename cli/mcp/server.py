@@ -4,8 +4,6 @@ The tools call the cluster's API with the user's credentials, so roles, limits a
 the command line.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Awaitable, Callable
 from dataclasses import fields, replace

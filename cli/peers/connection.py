@@ -3,8 +3,6 @@
 The calls go to the addresses in `--peer` and use the credentials of the current user.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal
@@ -12,7 +10,8 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import asyncio
 
 import click
 
@@ -27,11 +26,12 @@ from raftchaos.cli.views.output import (
 from raftchaos.common.errors import START_A_PEER, RaftchaosError
 from raftchaos.common.hints import Hint, InspectWith, RunCommand
 from raftchaos.common.network.address import AUTO_PEER, DEFAULT_API, PEER_VARIABLE
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.endpoints import Credentials
-    from raftchaos.client.other_members import MemberFallback
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.contexts import credentials_for
+lazy from raftchaos.client.endpoints import Credentials
+lazy from raftchaos.client.other_members import MemberFallback
+lazy from raftchaos.common.identity.unix_socket import find_socket
+lazy from raftchaos.peer.local.project import running_project_peer
 
 _DEFAULT_PEER_CONFIG = "chaos/peer.yaml"
 """The peer configuration that `raftchaos init` writes by default."""
@@ -53,10 +53,6 @@ def call_peer[T](
         allow_fallback: Whether to call the cluster of the most recent `raftchaos login` if no peer runs on this
             machine. See `raftchaos.client.contexts.credentials_for`.
     """
-    import asyncio
-
-    from raftchaos.client.api_client import Client
-
     peer_addresses, credentials = select_cluster(peers, allow_fallback=allow_fallback)
     context = click.get_current_context(silent=True)
     if (
@@ -88,15 +84,11 @@ def call_peer[T](
 
 def select_cluster(peers: str, *, allow_fallback: bool = True) -> tuple[list[str], Credentials | None]:
     """Return the addresses and the credentials that a value of `--peer` selects, as `credentials_for` explains."""
-    from raftchaos.client.contexts import credentials_for
-
     return credentials_for(peers, find_project_peer, allow_fallback=allow_fallback)
 
 
 def find_project_peer() -> str | None:
     """Return the address of the running peer of `./chaos/peer.yaml`. If that file is broken, say so."""
-    from raftchaos.peer.local.project import running_project_peer
-
     try:
         return running_project_peer()
     except (RaftchaosError, OSError) as error:  # A broken file must not prevent an emergency stop.
@@ -106,8 +98,6 @@ def find_project_peer() -> str | None:
 
 def member_fallback() -> MemberFallback:
     """Return the way to the other members of an absent peer, which reports on standard error."""
-    from raftchaos.client.other_members import MemberFallback
-
     return MemberFallback(
         find_project_peer=find_project_peer,
         on_damaged_book=lambda error: print_note(f"warning: {error.message}"),
@@ -117,8 +107,6 @@ def member_fallback() -> MemberFallback:
 
 def remote_addresses(peers: str) -> list[str]:
     """Return the addresses of the cluster that `peers` selects, or none if it is that of the user's local peer."""
-    from raftchaos.common.identity.unix_socket import find_socket
-
     addresses, credentials = select_cluster(peers)
     return [] if credentials is None or any(map(find_socket, addresses)) else list(addresses)
 

@@ -1,7 +1,5 @@
 """Chooses between a cluster and the user's own peer for a command that injects faults, and announces a new peer."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import os
@@ -9,7 +7,6 @@ import shlex
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -19,9 +16,7 @@ from raftchaos.common.errors import Refused
 from raftchaos.common.network.address import DEFAULT_API, is_peer_named
 from raftchaos.peer.local.background_peer import Caller, PeerPlan, find_or_start
 from raftchaos.peer.local.project import project_configs
-
-if TYPE_CHECKING:
-    from raftchaos.node.config import PeerSettings
+lazy from raftchaos.node.config import PeerSettings
 
 
 def ensure_peer(

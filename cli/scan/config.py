@@ -4,14 +4,17 @@ Each key is the name of an option of `raftchaos scan`, or `command`. The values 
 so they are validated like typed ones, and the command line overrides them.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 
 import click
 
 from raftchaos.common.errors import UsageError
+lazy from raftchaos.common.schema.errors import Problems, spelling_hint
+lazy from raftchaos.common.schema.syntax import resolve_scalar
+lazy from raftchaos.common.schema.yaml_loader import read_yaml
+lazy from raftchaos.common.subprocesses.spawn import is_trusted
+lazy from raftchaos.common.system.files import read_text
 
 DEFAULT_CONFIG: Final = Path("chaos/scan.yaml")
 COMMAND_KEY: Final = "command"
@@ -37,8 +40,6 @@ class CommandWithConfig(click.Command):
 
 
 def _project_config() -> Path | None:
-    from raftchaos.common.subprocesses.spawn import is_trusted
-
     if not DEFAULT_CONFIG.is_file():
         return None
     if not is_trusted(DEFAULT_CONFIG):
@@ -51,10 +52,6 @@ def _project_config() -> Path | None:
 
 def read_settings(file: Path) -> dict[str, object]:
     """Return the contents of a file of settings, unchecked. Raises `UsageError` or `InvalidDocument`."""
-    from raftchaos.common.schema.errors import Problems
-    from raftchaos.common.schema.yaml_loader import read_yaml
-    from raftchaos.common.system.files import read_text
-
     problems = Problems()
     documents = read_yaml(read_text(file), str(file), problems, known_fields=[COMMAND_KEY])
     problems.raise_if_any()
@@ -70,15 +67,11 @@ def read_settings(file: Path) -> dict[str, object]:
 
 
 def _keeps_spelling(scalar: str) -> bool:
-    from raftchaos.common.schema.syntax import resolve_scalar
-
     return _as_word(resolve_scalar(scalar)) == scalar
 
 
 def _read_defaults(file: Path, context: click.Context) -> dict[str, str | list[str]]:
     """Check the file's values, and return them by the names of their parameters."""
-    from raftchaos.common.schema.errors import spelling_hint
-
     parameters = {_key_of(parameter): parameter for parameter in context.command.params}
     defaults = {}
     for key, value in read_settings(file).items():

@@ -1,7 +1,5 @@
 """The files of a scanned project. That of the accepted findings is meant to be committed, so it holds no secrets."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Sequence

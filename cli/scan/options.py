@@ -1,7 +1,5 @@
 """Checks the options of `raftchaos scan`, and turns them into the plan of a scan."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex
@@ -9,7 +7,7 @@ import signal
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 from click.core import ParameterSource
@@ -17,15 +15,27 @@ from click.core import ParameterSource
 from raftchaos.cli.compose_options import parse_compose_options
 from raftchaos.cli.scan.run import DEFAULT_APPLICATION
 from raftchaos.common.errors import UsageError
-
-if TYPE_CHECKING:
-    from raftchaos.capture.compose.options import ComposeOptions
-    from raftchaos.scan.inputs.openapi.document import OperationOptions
-    from raftchaos.scan.inputs.openapi.security import Credentials
-    from raftchaos.scan.inputs.plan import ApplicationFile, ScanPlan, WorkerPlan
-    from raftchaos.scan.model.accepted_entries import AcceptedEntry
-    from raftchaos.scan.model.roles import TableOverrides
-    from raftchaos.scan.planning.shards import Shard
+lazy from raftchaos.capture.compose.options import ComposeOptions
+lazy from raftchaos.cli.files import read_documents
+lazy from raftchaos.cli.options import parse_header
+lazy from raftchaos.cli.passwords import read_password
+lazy from raftchaos.cli.report_files import check_report
+lazy from raftchaos.cli.scan.files import read_accepted
+lazy from raftchaos.experiments.spec.documents import Application
+lazy from raftchaos.peer.local.background_peer import project_secret_dir
+lazy from raftchaos.probes.catalog.base import is_url
+lazy from raftchaos.scan.checks.framework.registry import load_check_file
+lazy from raftchaos.scan.inputs.declared_requests import parse_url_options
+lazy from raftchaos.scan.inputs.openapi import security
+lazy from raftchaos.scan.inputs.openapi.document import OperationOptions
+lazy from raftchaos.scan.inputs.openapi.security import Credentials
+lazy from raftchaos.scan.inputs.plan import ApplicationFile, ScanPlan, WorkerPlan
+lazy from raftchaos.scan.model.accepted_entries import AcceptedEntry
+lazy from raftchaos.scan.model.harms import Severity
+lazy from raftchaos.scan.model.named_proxies import parse_named_proxies
+lazy from raftchaos.scan.model.roles import TableOverrides
+lazy from raftchaos.scan.model.settings import DATABASE_PASSWORD_VARIABLE, ScanSettings, WorkerSettings
+lazy from raftchaos.scan.planning.shards import Shard
 
 WORKER_TRIALS: Final = (
     "restart",
@@ -134,10 +144,6 @@ def refuse_unrelated_options(options: ScanOptions) -> None:
 
 
 def _worker_plan(options: ScanOptions) -> WorkerPlan | None:
-    from raftchaos.probes.catalog.base import is_url
-    from raftchaos.scan.inputs.plan import WorkerPlan
-    from raftchaos.scan.model.settings import WorkerSettings
-
     if options.enqueue is None:
         return None
     if options.compose and options.fault_producer:
@@ -165,8 +171,6 @@ def _worker_plan(options: ScanOptions) -> WorkerPlan | None:
 
 
 def _table_overrides(options: ScanOptions) -> TableOverrides:
-    from raftchaos.scan.model.roles import TableOverrides
-
     for name in options.data_tables:
         if name in options.log_tables:
             raise UsageError(f"found {name!r} in both --data-table and --log-table", hint="name it in only one of them")
@@ -197,14 +201,10 @@ def accepted_findings(options: ScanOptions) -> Sequence[AcceptedEntry]:
         return ()
     if options.update_accepted and not options.accepted.exists():
         return ()
-    from raftchaos.cli.scan.files import read_accepted
-
     return read_accepted(options.accepted)
 
 
 def _parse_shard(options: ScanOptions) -> Shard | None:
-    from raftchaos.scan.planning.shards import Shard
-
     if options.shard is None:
         return None
     match = re.fullmatch(r"([0-9]{1,3})/([0-9]{1,3})", options.shard)
@@ -221,8 +221,6 @@ def _parse_shard(options: ScanOptions) -> Shard | None:
 
 
 def _operation_options(options: ScanOptions) -> OperationOptions:
-    from raftchaos.scan.inputs.openapi.document import OperationOptions
-
     if options.openapi is None and (options.included or options.excluded or options.path_values):
         raise UsageError("--include, --exclude and --path-value apply only to --openapi")
     path_values = {}
@@ -236,9 +234,6 @@ def _operation_options(options: ScanOptions) -> OperationOptions:
 
 def _read_credentials(options: ScanOptions, password: str | None) -> Credentials:
     """Return the credentials for an OpenAPI document. They are no options, since others can see those."""
-    from raftchaos.cli.passwords import read_password
-    from raftchaos.scan.inputs.openapi import security
-
     if options.openapi is None:
         if options.user is not None:
             raise UsageError("--user applies only to --openapi", hint="for a login form, use `raftchaos init --user`")
@@ -259,8 +254,6 @@ def _compose_options(options: ScanOptions) -> ComposeOptions | None:
 
 def check_recording_file(file: Path, options: ScanOptions) -> None:
     """Raise `UsageError` unless the recording can be written to a regular file that the scan has no other use for."""
-    from raftchaos.cli.report_files import check_report
-
     check_report(file, "recording")
     if file.exists() and not file.is_file():  # It is written during the trials, which a pipe could block.
         raise UsageError(f"--record {file} is a pipe or a device, expected a regular file", hint="name another file")
@@ -278,15 +271,6 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
     Raises:
         UsageError: An option is invalid, or does not fit the others.
     """
-    from raftchaos.cli.options import parse_header
-    from raftchaos.probes.catalog.base import is_url
-    from raftchaos.scan.checks.framework.registry import load_check_file
-    from raftchaos.scan.inputs.declared_requests import parse_url_options
-    from raftchaos.scan.inputs.plan import ScanPlan
-    from raftchaos.scan.model.harms import Severity
-    from raftchaos.scan.model.named_proxies import parse_named_proxies
-    from raftchaos.scan.model.settings import DATABASE_PASSWORD_VARIABLE, ScanSettings
-
     if options.program and is_url(options.program[0]):
         raise UsageError("found a URL in the place of the command", hint="put --url before it")
     if options.headers and not (options.urls or options.openapi):
@@ -375,8 +359,6 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
 
 def _secret_dir(application: ApplicationFile) -> Path:
     """Return the directory of an application's secrets, which the scan shares with the experiments of its project."""
-    from raftchaos.peer.local.background_peer import project_secret_dir
-
     return project_secret_dir([application.file])
 
 
@@ -389,10 +371,6 @@ def _read_application(options: ScanOptions) -> ApplicationFile | None:
     is_default = options.application is None
     if is_default and (options.urls or options.flows or options.openapi or not DEFAULT_APPLICATION.is_file()):
         return None
-    from raftchaos.cli.files import read_documents
-    from raftchaos.experiments.spec.documents import Application
-    from raftchaos.scan.inputs.plan import ApplicationFile
-
     file = options.application or DEFAULT_APPLICATION
     applications = [document.model for document in read_documents([file]) if isinstance(document.model, Application)]
     if len(applications) != 1:

@@ -4,8 +4,6 @@ Any argument may be a secret, and output ends up in the logs of CI. So the argum
 them has a form that is known to be harmless. Otherwise only the option to add is printed.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

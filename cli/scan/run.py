@@ -1,12 +1,11 @@
 """The options and the execution of a scan, which `raftchaos scan` and `raftchaos init` share."""
 
-from __future__ import annotations
-
 import functools
 import signal
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, assert_never
+from typing import Final, assert_never
+lazy import asyncio
 
 import click
 
@@ -15,13 +14,20 @@ from raftchaos.cli.compose_options import STEP_DESCRIPTIONS
 from raftchaos.cli.error_text import format_error
 from raftchaos.cli.options import duration_seconds
 from raftchaos.cli.views.output import print_note
-
-if TYPE_CHECKING:
-    from raftchaos.cli.views.scan_findings import FindingsView
-    from raftchaos.cli.views.scan_progress import ScanDisplay
-    from raftchaos.scan.inputs.plan import OperationsTried, ScanNotice, ScanPlan
-    from raftchaos.scan.results.scan_result import ScanResult
-    from raftchaos.scan.workflow.scan import Scan
+lazy from raftchaos.cli.signals import cancel_on_signal
+lazy from raftchaos.cli.views.scan_findings import FindingsView
+lazy from raftchaos.cli.views.scan_progress import ScanDisplay
+lazy from raftchaos.cli.views.scan_question import ask_about_traffic, ask_for_token, can_ask
+lazy from raftchaos.cli.views.scan_text import one_line
+lazy from raftchaos.reports.text import count_of
+lazy from raftchaos.scan.inputs import plan
+lazy from raftchaos.scan.inputs.plan import OperationsTried, ScanNotice, ScanPlan
+lazy from raftchaos.scan.results.scan_result import ScanResult
+lazy from raftchaos.scan.wording.coverage import describe_skipped
+lazy from raftchaos.scan.wording.databases import describe_access
+lazy from raftchaos.scan.wording.left_behind import describe_left_behind
+lazy from raftchaos.scan.wording.sentences import describe_failure_without_faults, request_label
+lazy from raftchaos.scan.workflow.scan import Scan
 
 DEFAULT_APPLICATION: Final = Path("chaos/application.yaml")
 _MAX_DURATION_SECONDS: Final = 6 * 3600
@@ -83,9 +89,6 @@ def run_scan(
         findings: Shows each finding as soon as it is confirmed.
         show_partial_result: Prints the findings so far if the scan is interrupted.
     """
-    from raftchaos.cli.views.scan_progress import ScanDisplay
-    from raftchaos.scan.workflow.scan import Scan
-
     scan = Scan(plan)
     display = ScanDisplay(findings, scan.addresses, scan.untouched_destinations, output=output, accepted=plan.accepted)
     try:
@@ -129,11 +132,6 @@ def print_scan_notes(scan: Scan) -> None:
 
 
 def _run(scan: Scan, display: ScanDisplay) -> ScanResult | None:
-    import asyncio
-
-    from raftchaos.cli.signals import cancel_on_signal
-    from raftchaos.cli.views.scan_question import ask_about_traffic, ask_for_token, can_ask
-
     with display.running():
 
         def on_notice(notice: ScanNotice) -> None:
@@ -145,11 +143,6 @@ def _run(scan: Scan, display: ScanDisplay) -> ScanResult | None:
 
 
 def _describe_notice(notice: ScanNotice) -> str:  # noqa: C901 - one flat case for each notice
-    from raftchaos.scan.inputs import plan
-    from raftchaos.scan.wording.databases import describe_access
-    from raftchaos.scan.wording.left_behind import describe_left_behind
-    from raftchaos.scan.wording.sentences import describe_failure_without_faults, request_label
-
     match notice:
         case plan.CaptureSkipped(explanation):
             return f"note: {explanation}. Only the proxies of --proxy get faults. Other traffic is not checked."
@@ -189,10 +182,6 @@ def _describe_notice(notice: ScanNotice) -> str:  # noqa: C901 - one flat case f
 
 
 def _describe_operations(notice: OperationsTried) -> str:
-    from raftchaos.cli.views.scan_text import one_line
-    from raftchaos.reports.text import count_of
-    from raftchaos.scan.wording.coverage import describe_skipped
-
     total = count_of(notice.total_count, "operation")
     flows = f", in {count_of(notice.flow_count, 'flow')}" if notice.flow_count else ""
     lines = [f"The scan can send {notice.scanned_count} of {total}{flows}."]

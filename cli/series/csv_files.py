@@ -1,7 +1,5 @@
 """Reads the CSV file that a command names, and prints what is unusual about it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The output of `raftchaos analytics detect`: each reading of a file with its anomaly score, as CSV."""
 
-from __future__ import annotations
-
 import csv
 import io
 import itertools

@@ -1,7 +1,5 @@
 """The options that decide how to read a CSV file whose content allows several notations."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import Any

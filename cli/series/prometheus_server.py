@@ -1,7 +1,5 @@
 """Lets a command query Prometheus from this machine, with the client that the peers use, and words its failures."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

@@ -1,23 +1,19 @@
 """Runs one analysis on all the series that a user has named, and prints the results."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy from rich.console import RenderableType
 
 from raftchaos.analytics.results.recorded_metrics import is_recorded
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, format_duration, format_utc, show, to_builtins
 from raftchaos.common.errors import NotFound, UsageError
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftchaos.analytics.external import ExternalSeries
-    from raftchaos.analytics.results.views import AnalyticsResponse
-    from raftchaos.cli.series.source import SeriesSource
+lazy from raftchaos.analytics.external import ExternalSeries
+lazy from raftchaos.analytics.results.views import AnalyticsResponse
+lazy from raftchaos.cli.series.source import SeriesSource
 
 _MAX_SERIES_OF_OBJECTIVE: Final = 100  # Each costs its peer a fit.
 
@@ -28,7 +24,7 @@ class SeriesResult[T]:
 
     name: str
     value: T
-    response: AnalyticsResponse | None = None
+    response: "AnalyticsResponse | None" = None
     """The response that contains the value, if a peer has computed it."""
 
 

@@ -3,14 +3,13 @@
 A series is a metric that a peer has recorded, a CSV file, or a PromQL range query.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy import asyncio
 
 import click
 
@@ -21,9 +20,11 @@ from raftchaos.cli.series.notation_options import notation_options
 from raftchaos.cli.timeparse import format_span, parse_time_option, span_seconds
 from raftchaos.cli.views.output import print_note
 from raftchaos.common.errors import UsageError
-
-if TYPE_CHECKING:
-    from raftchaos.analytics.external import ExternalSeries
+lazy from raftchaos.analytics.external import ExternalSeries
+lazy from raftchaos.analytics.forecasts.imputation import MAX_STEPS
+lazy from raftchaos.analytics.inputs.prometheus import read_series
+lazy from raftchaos.cli.series.csv_files import read_file, require_single_series
+lazy from raftchaos.cli.series.prometheus_server import prometheus_client
 
 _PROMETHEUS_DEFAULT_SECONDS: Final = 28 * 86_400  # A weekly season needs more than two weeks.
 _PROMETHEUS_DEFAULT_STEPS: Final = 10_000
@@ -74,12 +75,6 @@ class SeriesSource:
         return self._read_file() if self.prometheus_url is None else self._query(self.prometheus_url)
 
     def _query(self, url: str) -> list[ExternalSeries]:
-        import asyncio
-
-        from raftchaos.analytics.external import ExternalSeries
-        from raftchaos.analytics.inputs.prometheus import read_series
-        from raftchaos.cli.series.prometheus_server import prometheus_client
-
         span = min(_PROMETHEUS_DEFAULT_SECONDS, _PROMETHEUS_DEFAULT_STEPS * (self.step or math.inf))
         with prometheus_client(url, self.headers) as client:
             reading = read_series(client, self.name, start=self.start, end=self.end, step=self.step, span=span)
@@ -89,10 +84,6 @@ class SeriesSource:
         return [ExternalSeries(name, readings, step, self.periods) for name, readings in readings_by_name.items()]
 
     def _read_file(self) -> list[ExternalSeries]:
-        from raftchaos.analytics.external import ExternalSeries
-        from raftchaos.analytics.forecasts.imputation import MAX_STEPS
-        from raftchaos.cli.series.csv_files import read_file, require_single_series
-
         start = -math.inf if self.start is None else self.start
         end = math.inf if self.end is None else self.end
         selected = {

@@ -4,12 +4,10 @@ The command renews the run's lease while it watches. If it is interrupted, it ca
 confirmed. If it is killed, the lease expires, and the leader starts no further task.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from raftchaos.cli.tasks.runner import WaitTimeoutError, cancel_tasks, cancelled_overdue_error, wait_timeout_error
 from raftchaos.cli.tasks.suite_watcher import OUTAGE_ERRORS, OverdueError, SuiteResults, SuiteWatcher
@@ -18,11 +16,9 @@ from raftchaos.client.tasks import new_task_id
 from raftchaos.common.errors import OutcomeUnknown, RaftchaosError, RevertFailed, Unreachable
 from raftchaos.common.hints import InspectWith, RunCommand
 from raftchaos.experiments.suites import SUITE_RENEWAL_SECONDS
-
-if TYPE_CHECKING:
-    from raftchaos.cli.tasks.runner import WaitOptions
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.messages.suites import SuiteRunView
+lazy from raftchaos.cli.tasks.runner import WaitOptions
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.messages.suites import SuiteRunView
 
 _CANCEL_REASON: Final = "the command that started it has ended"
 _END_TIMEOUT_SECONDS: Final = 15.0

@@ -8,12 +8,10 @@ dependency, and a dependency that is down.
 A fault's *affected* counter is the number of requests, connections or other units that the fault has affected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.common.errors import RaftchaosError
@@ -37,10 +35,8 @@ from raftchaos.experiments.reasons.steady_state import (
 from raftchaos.experiments.statuses import ReasonCategory
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
-    from raftchaos.verdicts.results.tasks import FaultView, PreviewResponse, TaskView
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.verdicts.results.tasks import FaultView, PreviewResponse, TaskView
 
 _FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
 """How long to wait before warning about an unused proxy. This gives all nodes time to learn of a proxy's first use.

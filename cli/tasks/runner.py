@@ -7,14 +7,12 @@ A command that merely watches a task leaves the task running when the command ex
 and waits for it cancels the task if the command exits early.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from raftchaos.cli.report_files import check_report, write_reports
 from raftchaos.cli.signals import CLEANUP_GRACE_SECONDS
@@ -30,17 +28,19 @@ from raftchaos.common.errors import (
 )
 from raftchaos.common.hints import RunCommand
 from raftchaos.verdicts.wording.explanations import explain_verdict
+lazy from raftchaos.cli.tasks.hints import warn_about_unused_proxies
+lazy from raftchaos.cli.views.output import TableContent
+lazy from raftchaos.cli.views.progress import task_display
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.reverts.confirmation import combine_tasks
+lazy from raftchaos.client.reverts.wording import unconfirmed_error
 lazy from raftchaos.experiments.files.submission import scenarios_of, with_repaired
+lazy from raftchaos.experiments.validation.loader import Document
+lazy from raftchaos.verdicts.report.junit import MissingReport
+lazy from raftchaos.verdicts.results.report import TaskReport
+lazy from raftchaos.verdicts.results.tasks import TaskView
 
-if TYPE_CHECKING:
-    from raftchaos.cli.views.output import TableContent
-    from raftchaos.client.api_client import Client
-    from raftchaos.experiments.validation.loader import Document
-    from raftchaos.verdicts.report.junit import MissingReport
-    from raftchaos.verdicts.results.report import TaskReport
-    from raftchaos.verdicts.results.tasks import TaskView
-
-    TaskSubmission = Coroutine[Any, Any, list[TaskView]]
+type TaskSubmission = Coroutine[Any, Any, list[TaskView]]
 
 _END_TIMEOUT_SECONDS: Final = 60.0
 """The time to wait for a cancelled task to end after its faults are reverted. Its end hooks may still have to run."""
@@ -100,8 +100,6 @@ async def watch_task(client: Client, task: str, timeout: float | None, other_tas
     Raises:
         WaitTimeoutError: The task did not end within `timeout` seconds.
     """
-    from raftchaos.cli.views.progress import task_display
-
     try:
         with task_display() as display:
             return await client.wait(task, timeout=timeout, on_update=display.update)
@@ -154,8 +152,6 @@ async def submit_and_wait(
     cancelled, or if the progress can no longer be written. The exception propagates only after their faults have been
     reverted; otherwise `RevertFailed` replaces it. That error is also raised if the peer stops responding.
     """
-    from raftchaos.cli.views.progress import task_display
-
     finished: list[TaskView] = []
     try:
         async with owned_tasks(client, submission, task_ids) as pending:
@@ -210,9 +206,6 @@ async def cancel_tasks(client: Client, tasks: Sequence[str], cause: str, *, succ
     Raises:
         RevertFailed: A node has not confirmed its reverts, or the tasks could not be cancelled.
     """
-    from raftchaos.client.reverts.confirmation import combine_tasks
-    from raftchaos.client.reverts.wording import unconfirmed_error
-
     if not tasks:
         return
     pending = list(tasks)
@@ -293,8 +286,6 @@ async def run_experiments(
     also lists the experiments that were refused or never submitted. The reports have no moved metrics yet, and are
     appended to `written_reports`.
     """
-    from raftchaos.verdicts.report.junit import MissingReport
-
     reports: dict[str, TaskReport | MissingReport] = {
         experiment.name: MissingReport(experiment.name) for experiment in experiments
     }
@@ -354,9 +345,6 @@ async def _run_group(
 
     The tasks are appended to `finished`. If `options` needs reports, they are stored in `reports` by experiment.
     """
-    from raftchaos.cli.tasks.hints import warn_about_unused_proxies
-    from raftchaos.verdicts.report.junit import MissingReport
-
     proxy_checks: list[asyncio.Task[None]] = []
     submitted: list[TaskView] = []
 

@@ -1,7 +1,5 @@
 """The note about a request that is repeated because a node was busy."""
 
-from __future__ import annotations
-
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.common.errors import NodeTooSlow
 

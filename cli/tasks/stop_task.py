@@ -1,21 +1,16 @@
 """The common part of the commands that cancel or pause a task: the wait until its faults are reverted."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from raftchaos.cli.completion import with_task_id
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import show, to_builtins
 from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
 from raftchaos.common.errors import Unreachable
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.messages.reverts import RevertConfirmation
-    from raftchaos.verdicts.results.tasks import TaskView
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.messages.reverts import RevertConfirmation
+lazy from raftchaos.verdicts.results.tasks import TaskView
 
 
 def stop_task(peers: str, output: str, task: str, stop: Callable[[Client, str], Awaitable[TaskView]]) -> int:

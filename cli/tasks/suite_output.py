@@ -1,13 +1,12 @@
 """Prints the results of a suite run, and writes its report files."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
+lazy from rich.console import RenderableType
 
 from raftchaos.cli.report_files import write_suite_report
 from raftchaos.cli.tasks.runner import verdicts_table
@@ -18,12 +17,8 @@ from raftchaos.cli.views.suite import run_heading
 from raftchaos.cli.views.table import suite_run_parts
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.dependency_table.summary_text import describe_other
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftchaos.cli.tasks.suite_watcher import SuiteResults
-    from raftchaos.verdicts.results.tasks import TaskView
+lazy from raftchaos.cli.tasks.suite_watcher import SuiteResults
+lazy from raftchaos.verdicts.results.tasks import TaskView
 
 
 def present_results(

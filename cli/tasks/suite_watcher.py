@@ -1,11 +1,9 @@
 """Follows a suite run that the leader carries out: shows its progress, and fetches its tasks and their reports."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftchaos.cli.tasks.hints import warn_about_unused_proxies
 from raftchaos.cli.views.output import print_note, sanitize
@@ -13,12 +11,10 @@ from raftchaos.cli.views.progress import task_display, to_stderr
 from raftchaos.cli.views.suite import describe_progress, describe_resumption
 from raftchaos.common.errors import Busy, NoQuorum, NotFound, RaftchaosError, Unreachable
 from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, SuiteRunStatus
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
-    from raftchaos.client.messages.suites import SuiteRunView
-    from raftchaos.verdicts.results.report import TaskReport
-    from raftchaos.verdicts.results.tasks import TaskView
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.client.messages.suites import SuiteRunView
+lazy from raftchaos.verdicts.results.report import TaskReport
+lazy from raftchaos.verdicts.results.tasks import TaskView
 
 OUTAGE_ERRORS: Final = (Unreachable, NoQuorum, Busy)
 """The errors of a read while a peer restarts or the cluster elects a leader."""
@@ -35,10 +31,10 @@ class SuiteResults:
     """What a command has learned about a suite run. The caller owns it, so that it survives an interrupted wait."""
 
     needs_reports: bool
-    view: SuiteRunView | None = None
-    tasks: dict[str, TaskView] = field(default_factory=dict)
+    view: "SuiteRunView | None" = None
+    tasks: "dict[str, TaskView]" = field(default_factory=dict)
     """The finished tasks by their IDs, including restarts and attempts that were repeated."""
-    reports: dict[str, TaskReport] = field(default_factory=dict)
+    reports: "dict[str, TaskReport]" = field(default_factory=dict)
     """The reports by the IDs of their tasks, without moved metrics."""
 
     @property

@@ -1,27 +1,26 @@
 """Fetching the report of a finished task, from which a command shows what clients saw and why the service failed."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
+
+lazy from msgspec.structs import replace
+lazy from rich.console import RenderableType
 
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, print_note, render
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from rich.console import RenderableType
-
-    from raftchaos.analytics.results.moved import MovedMetrics
-    from raftchaos.client.api_client import Client
-    from raftchaos.verdicts.report.junit import MissingReport
-    from raftchaos.verdicts.results.report import TaskReport
-    from raftchaos.verdicts.results.tasks import TaskView
+lazy from raftchaos.analytics.results.moved import MovedMetrics
+lazy from raftchaos.cli.report_files import write_reports
+lazy from raftchaos.cli.views.task import diagnosis_parts
+lazy from raftchaos.client.api_client import Client
+lazy from raftchaos.verdicts.report.junit import MissingReport
+lazy from raftchaos.verdicts.report.moved_text import metric_line
+lazy from raftchaos.verdicts.results.report import TaskReport
+lazy from raftchaos.verdicts.results.tasks import TaskView
 
 _MAX_PRINTED_METRICS: Final = 5
 
@@ -42,8 +41,6 @@ def report_to_show(peers: str, output: str, task: TaskView) -> TaskReport | None
 
 def failure_cause_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[RenderableType]:
     """Return the name and the diagnoses of each failed task that has any."""
-    from raftchaos.cli.views.task import diagnosis_parts
-
     parts: list[RenderableType] = []
     for task in tasks:
         if task.verdict is Verdict.FAILED and (diagnoses := diagnosis_parts(report_to_show(peers, output, task))):
@@ -62,11 +59,6 @@ def add_moved_metrics(
 
     This is a step of its own, so that neither a verdict nor the next experiment waits for Prometheus.
     """
-    from msgspec.structs import replace
-
-    from raftchaos.cli.report_files import write_reports
-    from raftchaos.verdicts.report.junit import MissingReport
-
     should_print = output == "table" and len(tasks) == 1
     if not (should_print or files):
         return
@@ -110,8 +102,6 @@ def _noting_fetch_errors() -> Iterator[None]:
 
 
 def _print_moved_metrics(moved: MovedMetrics, task_id: str) -> None:
-    from raftchaos.verdicts.report.moved_text import metric_line
-
     lines = [f"[bold]metrics:[/] {escape(moved.summary)}"]
     lines += [f"  {escape(metric_line(metric))}" for metric in moved.metrics[:_MAX_PRINTED_METRICS]]
     if len(moved.metrics) > _MAX_PRINTED_METRICS:

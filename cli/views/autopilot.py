@@ -1,16 +1,13 @@
 """The autopilot's settings and changes, for `status` and `autopilot`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftchaos.cli.views.output import TableContent, escape, format_age, format_duration, table
 from raftchaos.common.text import format_names
-
-if TYPE_CHECKING:
-    from raftchaos.client.messages.autopilot import AutopilotView, MemberChangeView
-    from raftchaos.client.messages.cluster import ClusterStatus
+lazy from raftchaos.client.messages.autopilot import AutopilotView, MemberChangeView
+lazy from raftchaos.client.messages.cluster import ClusterStatus
+lazy from raftchaos.cluster.autopilot.wording import describe_change
 
 _RECENT_CHANGE_MS: Final = 24 * 3600 * 1000
 _MAX_RECENT_CHANGES: Final = 3
@@ -28,8 +25,6 @@ def settings_table(autopilot: AutopilotView) -> TableContent:
 
 def change_lines(changes: Sequence[MemberChangeView], now_ms: float) -> list[str]:
     """Return a line for each change, with its age and its reason."""
-    from raftchaos.cluster.autopilot.wording import describe_change
-
     lines = []
     for change in changes:
         sentence = describe_change(change.node, change.action, change.reason)

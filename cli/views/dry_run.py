@@ -1,17 +1,11 @@
 """The output of `--dry-run`: where an experiment would inject its faults, and whether it would be accepted."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+lazy from rich.console import RenderableType
 
 from raftchaos.cli.views.output import escape, format_duration, table
 from raftchaos.cli.views.task import conditions_part, disabled_safeguards_part, mode_suffix, pods_part
 from raftchaos.verdicts.report.text import format_fault
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftchaos.verdicts.results.tasks import PlannedMetricProbe, PreviewResponse
+lazy from raftchaos.verdicts.results.tasks import PlannedMetricProbe, PreviewResponse
 
 ANY_NODE = "*"
 """The placeholder node of a run that is assigned to whichever node claims it first."""

@@ -4,8 +4,6 @@ A fault's *symptom* is what the users of a service would notice, and its `needs`
 a machine must have to inject it. In the output, "here" means that this machine supports a fault or has a capability.
 """
 
-from __future__ import annotations
-
 from raftchaos.cli.views.output import escape, format_value, show, table
 from raftchaos.common.records.record import to_plain
 from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS, SCENARIO_SUMMARIES

@@ -1,7 +1,5 @@
 """The notes about generated files that were not replaced, because the user has changed them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final

@@ -5,8 +5,6 @@ module renders text outside tables without `rich`, because importing the library
 that prints no table.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

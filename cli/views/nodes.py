@@ -3,19 +3,16 @@
 A *drained* node accepts no new runs.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftchaos.cli.views.output import colorize, escape, table
 from raftchaos.common.identity.local_data_dirs import SERVICE_DATA_DIR
-
-if TYPE_CHECKING:
-    from raftchaos.cli.views.output import TableContent
-    from raftchaos.client.messages.cluster import NodeView
+lazy from raftchaos.cli.views.output import TableContent
+lazy from raftchaos.client.messages.cluster import NodeView
+lazy from raftchaos.peer.system_service import unit
 
 _MAX_SUMMARY_ROWS: Final = 8
 """With this many rows, the whole status fits on a screen."""
@@ -83,8 +80,6 @@ def nodes_table(nodes: Sequence[NodeView], health_scores: Mapping[str, float] | 
 
 def start_advice(name: str, data_dir: Path) -> str:
     """Return the markup that says how to start the peer of a data directory that a command has prepared."""
-    from raftchaos.peer.system_service import unit
-
     if data_dir == SERVICE_DATA_DIR and unit.is_installed():
         return escape(
             f"check that {unit.CONFIG_FILE} has the name {name} and its addresses, and start it: "

@@ -1,10 +1,10 @@
 """The state of the objectives, as `raftchaos status` and `raftchaos analytics insights` print it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from rich.console import RenderableType
 
 from raftchaos.analytics.results.collection import LeftOutSeries, QueryFindings
 from raftchaos.analytics.results.recorded_metrics import format_quantity
@@ -12,11 +12,7 @@ from raftchaos.analytics.results.views import NoInsightReason, ObjectiveSummary
 from raftchaos.cli.views.output import escape, format_duration, table
 from raftchaos.cli.views.warnings import insight_line
 from raftchaos.common.text import format_names
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftchaos.analytics.results.objectives import ObjectiveAnalysisResponse, SeriesAnalysis
+lazy from raftchaos.analytics.results.objectives import ObjectiveAnalysisResponse, SeriesAnalysis
 
 _DAY: Final = 86_400
 _MAX_LISTED: Final = 10  # Of the objectives without a warning, and of the distinct problems.

@@ -6,8 +6,6 @@ terminal, and `escape` also keeps it from being read as *markup* (style tags suc
 If the user chose a server with `--peer`, that option is added to every command that a message suggests.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import itertools
@@ -17,16 +15,21 @@ import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import Any, TextIO
+lazy import shlex
+lazy import shutil
 
 import click
+lazy import msgspec
+lazy import rich.table
+lazy import yaml
+lazy from rich import box
+lazy from rich.console import Console, RenderableType
+lazy from rich.measure import Measurement
+lazy from rich.table import Table
 
 from raftchaos.cli.views.markup import escape_markup, render_markup
 from raftchaos.common.errors import ErrorSpec, RaftchaosError
-
-if TYPE_CHECKING:
-    import rich.table
-    from rich.console import Console, RenderableType
 
 STATUS_STYLES = {
     "ok": "green",
@@ -133,9 +136,6 @@ class TableContent:
         return "\n".join(_TABLE_MARGIN + line for line in ("", *lines, ""))
 
     def __rich__(self) -> rich.table.Table:
-        from rich import box
-        from rich.table import Table
-
         rich_table = Table(
             title=self.title,
             title_justify="left",
@@ -219,8 +219,6 @@ def checked_stdout() -> Iterator[TextIO]:
 
 def to_builtins(data: Any) -> Any:
     """Convert API objects, also nested ones, into dicts and lists with the API's field names."""
-    import msgspec
-
     return msgspec.to_builtins(data, str_keys=True, enc_hook=str)
 
 
@@ -232,8 +230,6 @@ def show(output: str, data: Any, *parts: RenderableType) -> None:
     if output == "json":
         emit(json.dumps(to_builtins(data), indent=2, ensure_ascii=False))
     elif output == "yaml":
-        import yaml
-
         emit(yaml.safe_dump(to_builtins(data), sort_keys=False, allow_unicode=True))
     else:
         render(*parts)
@@ -255,8 +251,6 @@ def typed_arguments() -> tuple[str, ...]:
 
 def typed_command() -> str:
     """Return the command line that the user typed, quoted for a shell."""
-    import shlex
-
     return sanitize(shlex.join(["raftchaos", *typed_arguments()]))
 
 
@@ -348,8 +342,6 @@ def _render_without_rich(parts: Sequence[RenderableType]) -> str | None:
 
 def _render_with_rich(parts: Sequence[RenderableType]) -> str:
     """Return the text that rich draws for stdout."""
-    from rich.console import Console
-
     is_terminal = sys.stdout is not None and sys.stdout.isatty()
     buffer = io.StringIO()
     console = Console(
@@ -373,8 +365,6 @@ def fit_to_terminal(rows: rich.table.Table, console: Console) -> rich.table.Tabl
 
     If the terminal is too narrow for that, return a two-column table instead, with a header and a value on each line.
     """
-    from rich.measure import Measurement
-
     minimum_widths = []
     full_widths = []
     unlimited = console.options.update(max_width=UNLIMITED_WIDTH)
@@ -403,8 +393,6 @@ def output_width() -> int:
     """Return the width of stdout in columns."""
     if sys.stdout is None or not sys.stdout.isatty():
         return UNLIMITED_WIDTH
-    import shutil
-
     return shutil.get_terminal_size().columns
 
 

@@ -1,23 +1,22 @@
 """The live progress of a task on stderr: progress bars on a terminal, and otherwise one line per change."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
+lazy import shutil
+
+lazy from rich.console import Console, Group, RenderableType
+lazy from rich.live import Live
+lazy from rich.table import Table
 
 from raftchaos.cli.views.output import can_redraw, colorize, escape, progress_bar, raw_stream
 from raftchaos.cli.views.task import current_activity, runs_of
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
 from raftchaos.verdicts.wording.explanations import explain_run, status_label
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftchaos.verdicts.results.tasks import RunView, StepView, TaskView
+lazy from raftchaos.verdicts.results.tasks import RunView, StepView, TaskView
 
 RESERVED_LINES = 5
 """The screen lines that are not available for the bars of runs.
@@ -42,9 +41,6 @@ def task_display() -> Iterator[Display]:
     if not can_redraw(sys.stderr):
         yield LineDisplay()
         return
-    from rich.console import Console
-    from rich.live import Live
-
     console = Console(file=raw_stream(sys.stderr))
     bars = BarDisplay()
     with Live(console=console, get_renderable=bars.render, refresh_per_second=8, transient=True):
@@ -104,11 +100,6 @@ class BarDisplay:
 
     def render(self) -> RenderableType:
         """Return the current contents of the display."""
-        import shutil
-
-        from rich.console import Group
-        from rich.table import Table
-
         view = self._view
         grid = Table.grid(padding=(0, 1))
         if view is None:

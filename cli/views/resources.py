@@ -1,17 +1,14 @@
 """The text of `raftchaos objective discover`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from rich.console import RenderableType
 
 from raftchaos.analytics.results.resources import DiscoveredResource, Discovery, ResourceOutcome
 from raftchaos.cli.views.output import escape, table
 from raftchaos.common import limits
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
 
 _SHOWN_SERIES: Final = 3
 """The number of series that are listed for each resource. JSON has all of them."""

@@ -1,17 +1,13 @@
 """The text that says whether faults are reverted. It makes that claim only if all nodes have confirmed it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import escape
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault, left_behind
 from raftchaos.common.errors import RevertFailed
 from raftchaos.verdicts.wording.unconfirmed_text import advise_on_faults, describe_faults
-
-if TYPE_CHECKING:
-    from raftchaos.client.messages.reverts import RevertConfirmation
+lazy from raftchaos.client.messages.reverts import RevertConfirmation
+lazy from raftchaos.client.reverts.wording import advise, describe_unconfirmed
 
 
 def revert_parts(situation: str, confirmation: RevertConfirmation | None, success: str) -> list[str]:
@@ -22,8 +18,6 @@ def revert_parts(situation: str, confirmation: RevertConfirmation | None, succes
         confirmation: None if the peer stopped responding before it had asked the nodes.
         success: The clause to show if all nodes have confirmed.
     """
-    from raftchaos.client.reverts.wording import advise, describe_unconfirmed
-
     if confirmation is not None and confirmation.reverted:
         return [f"{escape(situation)}: {success}"]
     if confirmation is not None and confirmation.settled:

@@ -3,10 +3,10 @@
 By default, a few lines follow the findings and suspicions. `--verbose` and the report files have the rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from rich.console import RenderableType
 
 from raftchaos.cli.views.output import (
     escape,
@@ -16,11 +16,7 @@ from raftchaos.cli.views.scan_findings import FindingsView
 from raftchaos.cli.views.scan_text import COLUMN_GAP, one_line, text_width, wrap
 from raftchaos.scan.model.criticality import Criticality
 from raftchaos.scan.reports.findings import acceptance_notes, new_findings
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftchaos.scan.results.report import DependencyMatrix, ScanReport, TrialTable
+lazy from raftchaos.scan.results.report import DependencyMatrix, ScanReport, TrialTable
 
 _CRITICALITY_STYLES: Final = {
     Criticality.REQUIRED: "bold",

@@ -1,16 +1,12 @@
 """The last lines of a scan in the terminal. However long its texts are, there are at most `MAX_ENDING_LINES`."""
 
-from __future__ import annotations
-
 import textwrap
 import unicodedata
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftchaos.cli.views.output import colorize, escape
 from raftchaos.cli.views.scan_text import TEXT_WIDTH, one_line
-
-if TYPE_CHECKING:
-    from raftchaos.scan.results.report import ScanReport
+lazy from raftchaos.scan.results.report import ScanReport
 
 MAX_ENDING_LINES: Final = 6
 """An ending has no more parts than this, so each gets at least one line."""

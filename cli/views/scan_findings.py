@@ -4,8 +4,6 @@ They go to stdout, like the rest of the report. So a report in a file is complet
 finding twice. The end of the report lists their titles, with whatever the scan has learned about them since.
 """
 
-from __future__ import annotations
-
 import itertools
 import shlex
 from collections.abc import Callable, Sequence

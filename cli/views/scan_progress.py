@@ -1,14 +1,16 @@
 """The output of a running scan: its progress on stderr, and each finding as soon as it is confirmed."""
 
-from __future__ import annotations
-
 import math
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Final, assert_never
+from typing import Final, assert_never
+
+lazy from rich.console import Console, RenderableType
+lazy from rich.live import Live
+lazy from rich.text import Text
 
 from raftchaos.cli.views.markup import render_markup
 from raftchaos.cli.views.output import (
@@ -32,15 +34,10 @@ from raftchaos.scan.wording.coverage import describe_destinations
 from raftchaos.scan.wording.findings import describe_finding
 from raftchaos.scan.wording.refusals import describe_refusal
 from raftchaos.scan.wording.sentences import describe_damage, site_label
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-    from rich.live import Live
-
-    from raftchaos.capture.untouched import UntouchedDestination
-    from raftchaos.scan.model.accepted_entries import AcceptedEntry
-    from raftchaos.scan.results.report import ReportedFinding
-    from raftchaos.scan.results.scan_result import Dependency, NeededRestart
+lazy from raftchaos.capture.untouched import UntouchedDestination
+lazy from raftchaos.scan.model.accepted_entries import AcceptedEntry
+lazy from raftchaos.scan.results.report import ReportedFinding
+lazy from raftchaos.scan.results.scan_result import Dependency, NeededRestart
 
 SILENCE_SECONDS: Final = 20
 """Without a terminal, the status is printed after this time without a line on stderr. It must never reach 30 s."""
@@ -115,9 +112,6 @@ class ScanDisplay:
                 has_ended.set()
                 thread.join()
             return
-        from rich.console import Console
-        from rich.live import Live
-
         console = Console(file=raw_stream(sys.stderr), highlight=False, emoji=False)
         # Without `redirect_stdout=False`, rich would send to stderr what the command prints to stdout.
         self._live = Live(console=console, get_renderable=self._render_status, transient=True, redirect_stdout=False)
@@ -234,8 +228,6 @@ class ScanDisplay:
 
     def _render_status(self) -> RenderableType:
         """Return the status as a single line with a progress bar."""
-        from rich.text import Text
-
         status = Text.from_markup(f"{progress_bar(self._fraction)}  {escape(self._status())}", emoji=False)
         status.no_wrap = True
         status.overflow = "ellipsis"

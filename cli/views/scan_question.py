@@ -1,7 +1,5 @@
 """The questions of a running scan: whether it may repeat its traffic to other machines, and for a token."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

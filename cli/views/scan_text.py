@@ -3,8 +3,6 @@
 This is the first output that a new user sees, so its text is wrapped to fit 80 columns, even in a log.
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Sequence
 from typing import Final

@@ -1,18 +1,15 @@
 """Describes the anomalies, the forecast, the trend and the decomposition of a series."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING
+
+lazy from rich.console import RenderableType
 
 from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
 from raftchaos.analytics.results.views import Crossing, Decomposition, Forecast, Limit, SeriesAnomaly, Trend
 from raftchaos.cli.timeparse import format_span
 from raftchaos.cli.views.output import escape, format_utc, table
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
+lazy from raftchaos.analytics.forecasts.path import ForecastPath
 
 _MIN_RELATIVE_RANGE = 0.01
 _MAX_FORECAST_ROWS = 24
@@ -83,8 +80,6 @@ def forecast_parts(prediction: Forecast, limits: Sequence[Limit]) -> list[Render
 
 def crossing_of(prediction: Forecast, limit: Limit) -> Crossing | None:
     """Return when a forecast reaches a limit. Its insight knows that time even beyond the horizon."""
-    from raftchaos.analytics.forecasts.path import ForecastPath
-
     insight = prediction.insight
     if insight is not None and insight.limit is not None and insight.crossing is not None:
         level = FULL_PERCENT if insight.crossing.is_exhaustion else insight.limit.value

@@ -1,7 +1,5 @@
 """The service map as a table, with what the nodes could not see."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final

@@ -1,19 +1,16 @@
 """The text about a suite and the progress of its runs. `table` shows their results."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+
+lazy from rich.console import RenderableType
 
 from raftchaos.cli.views.output import colorize, escape, format_duration, format_local, table
 from raftchaos.reports.text import count_of
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftchaos.cli.views.output import TableContent
-    from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView, SuiteView
-    from raftchaos.experiments.suites import ResolvedSuite
+lazy from raftchaos.cli.views.output import TableContent
+lazy from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView, SuiteView
+lazy from raftchaos.dependency_table.cells import position_of
+lazy from raftchaos.dependency_table.text import event_label
+lazy from raftchaos.experiments.suites import ResolvedSuite
 
 
 def describe_overlap(task: str) -> str:
@@ -67,9 +64,6 @@ def submission_parts(view: SuiteRunView) -> list[str]:
 
 def plan_parts(suite: ResolvedSuite, estimated_seconds: float) -> list[RenderableType]:
     """Return what gets faults in a run of a suite, and how long that takes."""
-    from raftchaos.dependency_table.cells import position_of
-    from raftchaos.dependency_table.text import event_label
-
     events_by_link: dict[tuple[str, str | None], list[str]] = {}
     for experiment in suite.experiments:
         if (cell := experiment.cell) is not None:

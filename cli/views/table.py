@@ -5,12 +5,13 @@ split into two tables, and in a narrow terminal each cell gets a line. A depende
 copy it and search for it.
 """
 
-from __future__ import annotations
-
 import itertools
 import textwrap
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from rich.console import RenderableType
+lazy from rich.text import Text
 
 from raftchaos.cli.views.output import STATUS_STYLES, escape, output_width, sanitize, table
 from raftchaos.client.messages.suite_summary import ChangeKind
@@ -19,10 +20,6 @@ from raftchaos.dependency_table import summary_text
 from raftchaos.dependency_table.labels import with_unbreakable_parts
 from raftchaos.dependency_table.text import DependencyTable, build_table
 from raftchaos.experiments.table_cells import CellStatus
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-    from rich.text import Text
 
 MAX_WIDTH: Final = 100
 """The table is no wider than this even in a wide terminal or a log, so that it can be pasted into a ticket."""
@@ -147,8 +144,6 @@ def _lay_out(
     rows: Sequence[Sequence[str]], styles: Sequence[Sequence[str]], subject_width: int, column_width: int
 ) -> list[Text]:
     """Return the lines of a table whose first row is its header."""
-    from rich.text import Text
-
     wrapped_rows = [[_wrap(label, column_width) for label in row[1:]] for row in rows]
     widths = [subject_width]
     widths += [max(map(len, itertools.chain(*column))) for column in zip(*wrapped_rows, strict=True)]

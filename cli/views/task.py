@@ -5,11 +5,10 @@ The *coverage* of a fault counts the requests, bytes or other units that it affe
 A function that returns parts returns an empty list if it has nothing to show.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING
+
+lazy from rich.console import RenderableType
 
 from raftchaos.cli.views.output import colorize, escape, format_age, table
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
@@ -22,23 +21,19 @@ from raftchaos.proxy.results.coverage import Coverage
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 from raftchaos.verdicts.wording.explanations import explain_run, explain_task, explain_verdict, status_label
 from raftchaos.verdicts.wording.unconfirmed_text import summarize_reverts
-
-if TYPE_CHECKING:
-    from rich.console import RenderableType
-
-    from raftchaos.cli.views.output import TableContent
-    from raftchaos.verdicts.report.tables import Table
-    from raftchaos.verdicts.results.report import TaskReport
-    from raftchaos.verdicts.results.tasks import (
-        PlannedStep,
-        PreviewResponse,
-        ProbeOutcome,
-        RunView,
-        StepDefinition,
-        StepView,
-        TaskRow,
-        TaskView,
-    )
+lazy from raftchaos.cli.views.output import TableContent
+lazy from raftchaos.verdicts.report.tables import Table, clients_table, dependencies_table
+lazy from raftchaos.verdicts.results.report import TaskReport
+lazy from raftchaos.verdicts.results.tasks import (
+    PlannedStep,
+    PreviewResponse,
+    ProbeOutcome,
+    RunView,
+    StepDefinition,
+    StepView,
+    TaskRow,
+    TaskView,
+)
 
 LATE_REPORT_SECONDS = 5.0
 """If a run's end is reported this long after it was due, its node is assumed to have lost contact with the cluster."""
@@ -181,8 +176,6 @@ def mode_suffix(view: TaskView | PreviewResponse) -> str:
 
 def _report_parts(report: TaskReport) -> list[RenderableType]:
     """Return the tables of what clients saw, and of the calls through the other proxies."""
-    from raftchaos.verdicts.report.tables import clients_table, dependencies_table
-
     return [*_totals_parts(clients_table(report).without_details()), *_totals_parts(dependencies_table(report))]
 
 

@@ -1,9 +1,7 @@
 """The warnings of the cluster's nodes, as `raftchaos status` and `raftchaos analytics insights` print them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from raftchaos.analytics.results.recorded_metrics import base_name
 from raftchaos.analytics.results.views import (
@@ -15,9 +13,8 @@ from raftchaos.analytics.results.views import (
 )
 from raftchaos.cli.views.output import escape, format_duration
 from raftchaos.common.text import format_names
-
-if TYPE_CHECKING:
-    from raftchaos.client.messages.cluster import ClusterStatus
+lazy from raftchaos.client.messages.cluster import ClusterStatus
+lazy from raftchaos.client.next_limits import next_limits_note
 
 _MAX_SEPARATE_WARNINGS: Final = 6
 """If there are more warnings than this, those with the same metric and urgency are shown as one."""
@@ -65,8 +62,6 @@ def _styled(text: str, status: InsightStatus) -> str:
 
 def next_limit_lines(status: ClusterStatus) -> list[str]:
     """Return the markup of a line for each resource that will run out next, and of one for those that are left out."""
-    from raftchaos.client.next_limits import next_limits_note
-
     next_limits = status.next_limits[:LISTED_NEXT_LIMITS]
     lines = []
     for next_limit in next_limits:

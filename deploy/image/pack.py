@@ -3,8 +3,6 @@
 Usage: python -m deploy.image.pack FOLDER NAME:TAG FILE
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

@@ -3,8 +3,6 @@
 Usage: licenses.py CONDA_ENVIRONMENTS SITE_PACKAGES TARGET
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

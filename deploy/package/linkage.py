@@ -3,8 +3,6 @@
 Usage: linkage.py FOLDER GLIBC_VERSION. The loader of the build machine cannot tell, because it has more of both.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Write all generated files except the dashboards. `make pages` writes both."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

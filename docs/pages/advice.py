@@ -1,7 +1,5 @@
 """Generate docs/reference/advice.md from the catalog of advice and its samples."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raftchaos.scan.advice.catalog import ADVICE_BY_LANGUAGE

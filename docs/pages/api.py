@@ -1,7 +1,5 @@
 """Generate the table of routes in docs/reference/api.md. The rest of that page is written by hand."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Generate docs/reference/checks.md, which gives each check of the scan its rule, an example and the fix."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from docs.pages.docstrings import member_docstrings, name_table_section

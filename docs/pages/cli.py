@@ -1,7 +1,5 @@
 """Generate docs/reference/cli.md from the help texts of all commands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import cache
 from typing import Final

@@ -1,7 +1,5 @@
 """Read the docstrings of types and their members, and render them as tables."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 from enum import StrEnum

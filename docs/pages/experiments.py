@@ -1,7 +1,5 @@
 """Generate docs/reference/experiments.md, the reference of the experiment documents with examples."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from raftchaos.common import limits

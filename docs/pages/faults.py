@@ -1,7 +1,5 @@
 """Generate docs/reference/faults.md, the catalog of faults."""
 
-from __future__ import annotations
-
 import inspect
 import json
 from collections.abc import Sequence

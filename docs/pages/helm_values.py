@@ -1,7 +1,5 @@
 """The schema of the chart's values, with which Helm refuses malformed ones before it installs anything."""
 
-from __future__ import annotations
-
 import json
 
 from raftchaos.analytics.objective_file import ObjectiveFile

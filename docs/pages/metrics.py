@@ -1,7 +1,5 @@
 """Generate docs/reference/metrics.md: the catalog of metrics, with the panels and rules that use each."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Generate docs/reference/probes.md, which describes the steady state and each type of probe."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import yaml

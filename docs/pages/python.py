@@ -1,7 +1,5 @@
 """Generate docs/reference/python.md from the public names of the Python API, and their docstrings."""
 
-from __future__ import annotations
-
 import importlib
 import inspect
 from typing import Final

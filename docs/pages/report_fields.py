@@ -1,7 +1,5 @@
 """Generate docs/reference/report-fields.md from the docstrings of the types in JSON reports."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final, get_args
 

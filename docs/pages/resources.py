@@ -1,7 +1,5 @@
 """Generate docs/reference/resources.md: the resources that `raftchaos objective discover` looks for."""
 
-from __future__ import annotations
-
 from raftchaos.analytics.resources.catalog import ResourceEntry, built_in_entries
 
 

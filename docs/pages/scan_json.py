@@ -1,7 +1,5 @@
 """Generate docs/reference/scan-json.md from the docstrings of the types in the JSON report of a scan."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

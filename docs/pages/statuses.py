@@ -1,7 +1,5 @@
 """Generate docs/reference/statuses.md: state diagrams of tasks and runs, from the state machine's transition tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raftchaos.cluster.state_machine.apply.transitions import (

@@ -1,7 +1,5 @@
 """Write the files in grafana/dashboards (`python -m grafana.source`)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The analytics dashboard: what will cross a limit and when, and the impact of experiments on the service."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from grafana.source.forecasts import NO_CROSSING_SECONDS, AnalyzedSeries, decomposition_panel, forecast_panel

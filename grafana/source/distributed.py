@@ -1,7 +1,5 @@
 """The cluster dashboard: nodes, leader, tasks and the Raft log."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from grafana.source.panels import (

@@ -6,8 +6,6 @@ interpolates between the current value and that point. Each panel has a single q
 the same series, even if several are equally close to their limits.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The Kubernetes dashboard: the operator and the progress of its experiments."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from grafana.source.panels import BAD_IF_ANY, GOOD_IF_ONE, Row, lines, number, table_panel

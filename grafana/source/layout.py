@@ -1,7 +1,5 @@
 """Assemble a dashboard from its rows: variables, links, annotations, and each panel's position and ID."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from typing import Any, Final

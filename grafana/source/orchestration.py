@@ -1,7 +1,5 @@
 """The orchestration dashboard: the progress of experiments, their effects, and the reverting of faults."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from grafana.source.panels import (

@@ -1,7 +1,5 @@
 """The overview dashboard, which shows whether it is safe to start an experiment."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from grafana.source.panels import (

@@ -1,7 +1,5 @@
 """The kinds of panel. Each has a title, a description in the form of a question, and queries."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Builders of the panels' PromQL expressions."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, Literal
 

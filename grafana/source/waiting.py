@@ -1,7 +1,5 @@
 """The text of a panel without data, which says what its metric is waiting for."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

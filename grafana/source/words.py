@@ -1,7 +1,5 @@
 """Display texts and colors for the values of metrics."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from grafana.source.panels import BLUE, GREEN, GREY, RED, YELLOW

@@ -3,8 +3,6 @@
 They are functions of plain data, so that the analyst can run them in another process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ This module selects the time range and the step to read, and passes the resultin
 statistics.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence

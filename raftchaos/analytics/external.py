@@ -4,8 +4,6 @@ Months and years differ in length, but the statistics need equal steps. Monthly,
 therefore analyzed on a grid of average months, and the times in the results are converted back to dates.
 """
 
-from __future__ import annotations
-
 import math
 from calendar import monthrange
 from collections.abc import Sequence

@@ -31,8 +31,6 @@ reported to probes or to the leader.
 abort experiments if that score is low. Users and metrics see the score of all retained spans, which cover one minute.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping

@@ -4,8 +4,6 @@ The series leaves out the traffic that injected faults affected, and has the ste
 are converted to a rate per minute, so that results do not depend on that step.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Sequence
 from dataclasses import dataclass

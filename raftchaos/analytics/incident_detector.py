@@ -3,8 +3,6 @@
 Steps last ten seconds for the cascade detector, and a minute for all others.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Prometheus does not link the two series. The only evidence is that one began at about the time when the other ended.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Objectives as users write them, in a file or in Helm's values, and their validation."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The equally spaced time series that all analytics modules exchange."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

@@ -6,8 +6,6 @@ failed authentications. It also protects against cross-site requests and DNS reb
 through a *fair queue*, which shares the CPU time among callers.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import pwd

@@ -1,7 +1,5 @@
 """The context that every handler receives, and helpers to read the state, await writes and build responses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

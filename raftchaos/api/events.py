@@ -8,8 +8,6 @@ Raft log entry that produced the event, and the event's number among the events 
 same Raft log, so an event has the same id at every peer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncGenerator

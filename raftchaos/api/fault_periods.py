@@ -1,7 +1,5 @@
 """Finds the periods in which the faults of tasks were active. The analysis of a task's impact uses these periods."""
 
-from __future__ import annotations
-
 import contextlib
 
 from raftchaos.cluster.state.cluster_state import ClusterState

@@ -3,8 +3,6 @@
 Each node runs its own API server.
 """
 
-from __future__ import annotations
-
 from functools import wraps
 from typing import Final
 

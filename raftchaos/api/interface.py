@@ -12,8 +12,6 @@ write into an error.
 A *clustered upstream* is a service with several servers, each of which needs its own proxy.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol

@@ -4,8 +4,6 @@ The search runs when a report is requested, and nothing is stored. It therefore 
 report sees more of the time after the faults.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

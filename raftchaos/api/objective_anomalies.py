@@ -1,7 +1,5 @@
 """Collects the anomalies of the objectives from the nodes that analyze them, and finds the cascades that span them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

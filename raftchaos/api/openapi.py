@@ -1,7 +1,5 @@
 """The OpenAPI document of the API. It is built from the table of routes, so it always matches the server."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Parsing and validation of request bodies and query parameters."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """The definition of an API route, from which both the server and the OpenAPI document are built."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -3,8 +3,6 @@
 Routes with `Role.OPEN` need no credentials.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any, Final
 

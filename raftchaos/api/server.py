@@ -1,7 +1,5 @@
 """The HTTP server for the API of a peer. It listens on TCP and a Unix socket."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import ssl

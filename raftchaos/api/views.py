@@ -1,7 +1,5 @@
 """Conversion of the peer's state into the API's response types, without side effects."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TypedDict

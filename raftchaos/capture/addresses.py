@@ -4,8 +4,6 @@ As text, a destination is `IP:PORT`, `unix:PATH`, or `unix:@NAME` for an abstrac
 written as IPv4, and a wildcard address as the loopback address that it reaches, so each destination has one spelling.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the container on this machine to which an address leads, by asking its engine."""
 
-from __future__ import annotations
-
 import ipaddress
 import logging
 import os

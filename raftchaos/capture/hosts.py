@@ -1,7 +1,5 @@
 """Destinations that the table of listening sockets says nothing about: their names, and whether they accept."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -4,8 +4,6 @@ A *forward proxy* is the HTTP proxy of a company network, as named by `HTTPS_PRO
 never gets faults itself.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field

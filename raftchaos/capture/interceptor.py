@@ -4,8 +4,6 @@ Nothing here waits. A call whose route is unknown stays suspended while the rout
 it. Whenever something goes wrong, the call proceeds to its real destination.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

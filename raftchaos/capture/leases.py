@@ -1,7 +1,5 @@
 """The leases under which a scan suspends a captured program. Another process resumes it if the scan itself freezes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

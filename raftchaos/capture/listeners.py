@@ -1,7 +1,5 @@
 """Looking up the socket that listens at an address, without making a connection that its server would see."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """The messages between a supervisor and the process that started it, its client."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

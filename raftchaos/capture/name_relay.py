@@ -7,8 +7,6 @@ and the connection is then relayed either to that host's proxy or, unchanged, to
 Each destination has its own listening sockets, which is how an accepted connection is traced to its destination.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

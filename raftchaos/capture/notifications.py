@@ -4,8 +4,6 @@ The kernel suspends the calling thread and sends a *notification*. The superviso
 or lets the kernel carry it out. This is no security boundary: a program that wants to can evade it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

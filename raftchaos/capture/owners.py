@@ -1,7 +1,5 @@
 """Identification of the process that holds a listening socket, from /proc."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from dataclasses import dataclass

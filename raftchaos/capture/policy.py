@@ -5,8 +5,6 @@ so the decision depends on the program that listens there. If that is unclear, t
 untouched.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """A command with all of its descendants, controlled through a supervisor process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """The interface through which a capture gets its proxies. They run in a peer for `exec`, and in the scan for a scan."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

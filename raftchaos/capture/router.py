@@ -1,7 +1,5 @@
 """The router: it gathers the facts about a destination, asks the policy, and finds or creates the proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """`Capture`, which starts commands whose connections go through proxies on this machine."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable, Sequence

@@ -7,8 +7,6 @@ The supervisor decides nothing, and so has no fault that could outlast a scan. I
 proceed if the client neither answers nor renews its lease, and at the latest after `limits.MAX_SQLITE_WAIT`.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

@@ -11,8 +11,6 @@ The supervisor sends the filter's descriptors to the *backup* socket, whose othe
 supervisor is killed, the client passes that end to a successor, which lets all calls proceed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno
@@ -26,8 +24,10 @@ from collections.abc import Callable
 from pathlib import Path
 from subprocess import SubprocessError
 from typing import Any, Final
+lazy from tempfile import TemporaryDirectory
 
 from msgspec.structs import replace
+lazy import psutil
 
 from raftchaos.capture.interceptor import Interceptor
 from raftchaos.capture.messages import (
@@ -55,6 +55,7 @@ from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.records.frames import encode_frame, frame_receiver
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system import portability
+lazy from raftchaos.common.subprocesses.trust_stores import TrustStores, can_mount_copies, mount_copies
 
 FORWARDED_SIGNALS: Final = (
     signal.SIGHUP,
@@ -249,11 +250,6 @@ class Supervisor:
 
     def _extend_trust(self, request: Start) -> Start:
         """Prepare the trust stores, and return the request with the environment that goes with them."""
-        # These are imported lazily, because they would delay the start of every command.
-        from tempfile import TemporaryDirectory
-
-        from raftchaos.common.subprocesses.trust_stores import TrustStores, can_mount_copies, mount_copies
-
         directory = Path(os.fsdecode(request.directory))
         stores = TrustStores.find(
             [os.fsdecode(word) for word in request.command],
@@ -366,8 +362,6 @@ def _start_command(request: Start, **options: Any) -> spawn.Process:
 
 
 def _signal_descendants(*numbers: signal.Signals) -> None:
-    import psutil  # Imported lazily, because it would delay the start of every command.
-
     for process in psutil.Process().children(recursive=True):
         for number in numbers:
             with contextlib.suppress(psutil.Error):  # It has exited, or now belongs to another user.

@@ -1,7 +1,5 @@
 """The traffic that the service or a flow sends to another machine, where the scan injects no faults."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

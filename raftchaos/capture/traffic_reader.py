@@ -4,8 +4,6 @@ Only HTTP/1 (RFC 9112) and SMTP (RFC 5321) are read, and only as far as this que
 counts as unread, so an unusual client may cause a needless question, but cannot pass for a reader.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple

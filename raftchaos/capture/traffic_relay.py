@@ -1,7 +1,5 @@
 """Relays a program's connections to other machines unchanged, in order to see what it sends there."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

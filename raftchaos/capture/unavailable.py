@@ -1,7 +1,5 @@
 """The reasons why connections cannot be captured on a machine."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

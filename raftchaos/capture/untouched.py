@@ -1,7 +1,5 @@
 """The connections and programs that a capture leaves without a proxy, and the reasons why."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -1,9 +1,5 @@
 """The client's methods for tokens, certificates, certificate authorities (CAs) and the audit trail."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from raftchaos.client.base import ClientBase, path_segment
 from raftchaos.client.messages.access import (
     Authorities,
@@ -19,9 +15,8 @@ from raftchaos.client.messages.access import (
     Tokens,
 )
 from raftchaos.common import limits
-
-if TYPE_CHECKING:
-    from raftchaos.client.messages.audit import AuditTrail
+lazy from raftchaos.client.messages.audit import AuditTrail
+lazy from raftchaos.common.identity.tokens import token_reference
 
 
 class AccessCalls(ClientBase):
@@ -34,8 +29,6 @@ class AccessCalls(ClientBase):
 
         With `after`, return the lines after that Raft index. Otherwise return the newest lines.
         """
-        from raftchaos.client.messages.audit import AuditTrail
-
         query = {"limit": str(limit)} | ({} if after is None else {"after": str(after)})
         return await self._get("/audit", AuditTrail, query, peer=peer)
 
@@ -74,8 +67,6 @@ class AccessCalls(ClientBase):
             NotFound: The token does not exist.
             UsageError: `token` is not an id, a name or a whole token.
         """
-        from raftchaos.common.identity.tokens import token_reference
-
         id_or_name = token_reference(token)
         response = await self._delete(f"/tokens/{path_segment(id_or_name)}", RevokedToken)
         # The response is None if an earlier attempt succeeded but its response was lost.

@@ -1,17 +1,13 @@
 """Collects the active faults of several nodes, and decides whose silence leaves them unknown."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
 from raftchaos.common.errors import NotFound, RaftchaosError
 from raftchaos.common.hints import InspectWith
 from raftchaos.faults.results.observed_faults import ObservedFault
-
-if TYPE_CHECKING:
-    from raftchaos.client.api_client import Client
+lazy from raftchaos.client.api_client import Client
 
 
 class FaultListing(NamedTuple):

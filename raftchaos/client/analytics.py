@@ -1,9 +1,7 @@
 """The client's methods that query a peer's analyst."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from raftchaos.analytics.results.objectives import ObjectiveAnalysisResponse
 from raftchaos.analytics.results.views import (
@@ -21,8 +19,6 @@ from raftchaos.analytics.results.views import (
 from raftchaos.client.base import ClientBase, path_segment
 from raftchaos.client.transport import PREFIX, ApiRequest
 from raftchaos.common import limits
-
-R = TypeVar("R", bound=AnalyticsResponse)
 
 _QUERY_TIMEOUT_SECONDS = limits.ANALYST_QUERY_TIMEOUT + 1.0
 
@@ -163,7 +159,7 @@ class AnalyticsCalls(ClientBase):
         data: bytes = await self._transport.call_once(request, peer, timeout)
         return data
 
-    async def _query_analytics(
+    async def _query_analytics[R: AnalyticsResponse](
         self, path: str, response_type: type[R], query: dict[str, Any], peer: str | None, node: str | None
     ) -> R:
         """Send a query, with a timeout that is long enough for the analyst to fit a statistical model."""

@@ -13,8 +13,6 @@ Responses are instances of the classes in `raftchaos.client.messages`, `raftchao
 `active_ms`. An error response raises the exception in `raftchaos.common.errors` with the same error code.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os
@@ -54,6 +52,7 @@ from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiReque
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.faults.results.observed_faults import ObservedFault
+lazy from raftchaos.client.reverts.confirmation import merge
 
 HALT_GRACE_SECONDS = 1.0
 """The time that `Client.halt` waits for the remaining peers after the first peer has responded."""
@@ -274,9 +273,6 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, SuiteCalls, 
                 return None
 
         confirmations = [confirmation for confirmation in await asyncio.gather(*map(ask, peers)) if confirmation]
-        # This loads the whole state, for which neither `status` nor the halt itself should wait.
-        from raftchaos.client.reverts.confirmation import merge
-
         return merge(confirmations) if confirmations else None
 
     async def resume(self, halts: Sequence[str] | None = None) -> ResumeResponse:

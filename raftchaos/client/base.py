@@ -3,11 +3,9 @@
 The client talks to several peers and fails over between them.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -19,7 +17,6 @@ from raftchaos.common.schema.api_body import ApiRequestBody, ApiResponse
 from raftchaos.common.schema.names import is_name
 
 Json = dict[str, Any]
-A = TypeVar("A", bound=ApiResponse)
 
 READ_TIMEOUT_SECONDS = 2.5
 """The timeout of a GET request to one peer. Even a linearizable read takes at most two seconds."""
@@ -52,7 +49,7 @@ class ClientBase:
         self._transport = transport
         self._validation_timeout = validation_timeout
 
-    async def _get(
+    async def _get[A: ApiResponse](
         self,
         path: str,
         response_type: type[A],
@@ -81,7 +78,7 @@ class ClientBase:
         response: A = await self._transport.call(request, peer=peer, attempt_timeout=attempt_timeout)
         return response
 
-    async def _post(
+    async def _post[A: ApiResponse](
         self,
         path: str,
         response_type: type[A],
@@ -98,7 +95,7 @@ class ClientBase:
         )
         return response
 
-    async def _post_document(
+    async def _post_document[A: ApiResponse](
         self, path: str, response_type: type[A], body: ApiRequestBody, attempt_timeout: float = ATTEMPT_TIMEOUT_SECONDS
     ) -> A:
         """Send a POST request with a document, and keep retrying for as long as the peer may need to validate it."""
@@ -107,7 +104,7 @@ class ClientBase:
         response: A = await self._transport.call(request, timeout=timeout, attempt_timeout=attempt_timeout)
         return response
 
-    async def _delete(
+    async def _delete[A: ApiResponse](
         self, path: str, response_type: type[A], *, peer: str | None = None, attempt_timeout: float | None = None
     ) -> A | None:
         """Send a DELETE request. Return None if an earlier attempt succeeded but its response was lost."""

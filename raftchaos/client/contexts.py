@@ -3,14 +3,12 @@
 A *context* is a `Login` stored under a name, as in kubectl. `credentials_for` chooses the credentials for a command.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os
 from collections.abc import Callable, Set
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import asdict
@@ -18,9 +16,9 @@ from msgspec.structs import asdict
 from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, Unreachable, UsageError
 from raftchaos.common.network.address import AUTO_PEER, HTTP_PREFIX, PEER_VARIABLE, is_peer_named, parse_peers
 from raftchaos.common.system.files import absolute_path, write_atomically
-
-if TYPE_CHECKING:
-    from raftchaos.client.endpoints import Credentials
+lazy from raftchaos.client.endpoints import Credentials
+lazy from raftchaos.common.identity.private_files import check_private_file
+lazy from raftchaos.common.identity.unix_socket import choose_peer, find_socket, killed_machine_peer, local_peers
 
 TOKEN_VARIABLE = "RAFTCHAOS_TOKEN"
 _PEM_END = "-----END CERTIFICATE-----"
@@ -57,8 +55,6 @@ def read_contexts() -> dict[str, Login]:
         HostEnvironmentError: Other users can read the file.
         DataCorrupt: The file cannot be parsed.
     """
-    from raftchaos.common.identity.private_files import check_private_file
-
     try:
         file = contexts_file()
         if not file.exists():
@@ -122,8 +118,6 @@ type ProjectPeerFinder = Callable[[], str | None]
 
 def local_address(find_project_peer: ProjectPeerFinder) -> str:
     """Return the address of the user's running peer. Among several, that of the current project is preferred."""
-    from raftchaos.common.identity.unix_socket import choose_peer, local_peers
-
     peers = local_peers()
     if len(peers) > 1:
         return find_project_peer() or choose_peer(peers)
@@ -152,10 +146,6 @@ def credentials_for(
         Unreachable: Case 4 applies, but the peer on this machine was killed. Falling back would be unsafe: the user may
             mean the local cluster, and the login may be for another one.
     """
-    from raftchaos.client.endpoints import Credentials
-    from raftchaos.common.identity.private_files import check_private_file
-    from raftchaos.common.identity.unix_socket import find_socket, killed_machine_peer
-
     may_fall_back = allow_fallback and peer_option == AUTO_PEER
     token = os.environ.get(TOKEN_VARIABLE, "")
     logins = read_contexts()

@@ -1,7 +1,5 @@
 """The client's methods for the discovery of services and their dependencies."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.client.base import OWN_STATUS_QUERY, ClientBase

@@ -4,8 +4,6 @@ A client with credentials uses TLS. A client without credentials uses the Unix s
 on this machine. Plain HTTP is only for peers that run with `--insecure`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl
@@ -21,6 +19,9 @@ from raftchaos.common.identity.unix_socket import find_socket, local_peers, usag
 from raftchaos.common.identity.usage_lock import UsageLock
 from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.network.blocking_http import HttpEndpoint
+lazy from raftchaos.common.identity.joining import fetch_pinned_ca
+lazy from raftchaos.common.identity.tls import client_context
+lazy from raftchaos.common.identity.tokens import parse_api_token
 
 _LOCAL_CONNECT_TIMEOUT_SECONDS: Final = 0.5  # A local port responds at once.
 
@@ -65,8 +66,6 @@ class Credentials(Struct, frozen=True):
         Raises:
             UsageError: The text is not a token. The message does not quote it, since it may be a secret.
         """
-        from raftchaos.common.identity.tokens import parse_api_token
-
         token, _, fingerprint = text.strip().partition("@")
         if token and parse_api_token(token) is None:
             raise UsageError(
@@ -148,8 +147,6 @@ class EndpointResolver:
         if credentials.context is not None:
             return credentials.context
         if self._tls is None or self._tls_authorities != credentials.authorities:
-            from raftchaos.common.identity.tls import client_context
-
             authorities = credentials.authorities.encode()
             if not authorities:
                 authorities = await fetch_authority(address, credentials.fingerprint)
@@ -170,8 +167,6 @@ async def is_listening(address: str) -> bool:
 
 async def fetch_authority(address: str, fingerprint: str) -> bytes:
     """Fetch the certificate of the CA with this fingerprint from a peer, without revealing any credentials."""
-    from raftchaos.common.identity.joining import fetch_pinned_ca
-
     if not fingerprint:
         raise Refused(
             "the token does not say which cluster it is for",

@@ -4,8 +4,6 @@ Importing aiohttp would double the start-up time of a command such as `raftchaos
 `raftchaos.common.network.blocking_http` in threads instead. This module never resends a request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl
@@ -13,6 +11,8 @@ import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
+
+lazy from aiohappyeyeballs import start_connection
 
 from raftchaos.common.errors import TooLarge
 from raftchaos.common.network.address import parse_address
@@ -79,8 +79,6 @@ class PeerConnection:
             self._http.sock = sock  # From here on, `close` closes the socket.
             await loop.sock_connect(sock, str(endpoint.unix_socket))
         else:
-            from aiohappyeyeballs import start_connection  # Imported late: most commands use the Unix socket.
-
             host, port = parse_address(endpoint.address)
             addresses = await loop.getaddrinfo(host.encode(), port, type=socket.SOCK_STREAM)
             sock = await start_connection(addresses, happy_eyeballs_delay=_HAPPY_EYEBALLS_DELAY_SECONDS)

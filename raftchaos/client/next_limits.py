@@ -1,7 +1,5 @@
 """Says what the list of the resources that run out next leaves out, so that "unknown" never looks like "nothing"."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.analytics.results.views import LISTED_NEXT_LIMITS, InsightStatus

@@ -1,19 +1,24 @@
 """The client's methods for objectives."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftchaos.client.base import ClientBase, path_segment
 from raftchaos.client.messages.cluster import RemovalResponse
+lazy from raftchaos.analytics.resources.catalog import Catalog
+lazy from raftchaos.analytics.resources.discovery import Group, discover
+lazy from raftchaos.analytics.results.resources import Discovery, SeriesValue
+lazy from raftchaos.analytics.spec.objective import Objective, PrometheusSource
+lazy from raftchaos.client.messages.objectives import (
+    Objectives,
+    ObjectivesBody,
+    ObjectiveView,
+    QueryBody,
+    QueryValues,
+    SavedObjectives,
+)
 
 # The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
-if TYPE_CHECKING:
-    from raftchaos.analytics.resources.catalog import Catalog
-    from raftchaos.analytics.results.resources import Discovery, SeriesValue
-    from raftchaos.analytics.spec.objective import Objective, PrometheusSource
-    from raftchaos.client.messages.objectives import Objectives, ObjectiveView, SavedObjectives
 
 _CHECK_TIMEOUT_SECONDS: Final = 90.0
 """The time for a slow query, at the peer and then at the other peers."""
@@ -43,8 +48,6 @@ class ObjectiveCalls(ClientBase):
             check: Whether each new query must work now.
             catalog: The choices for later discoveries, which replace those that are stored with the group.
         """
-        from raftchaos.client.messages.objectives import ObjectivesBody, SavedObjectives
-
         body = ObjectivesBody(
             objectives=list(objectives), may_replace=may_replace, group=group, check=check, catalog=catalog
         )
@@ -57,8 +60,6 @@ class ObjectiveCalls(ClientBase):
 
     async def objectives_and_catalogs(self) -> Objectives:
         """Return all objectives, and the choices that discoveries have stored with their groups."""
-        from raftchaos.client.messages.objectives import Objectives
-
         return await self._get("/objectives", Objectives, fresh=True, attempt_timeout=_LIST_TIMEOUT_SECONDS)
 
     async def remove_objective(self, name: str) -> None:
@@ -72,8 +73,6 @@ class ObjectiveCalls(ClientBase):
 
         Nothing is saved. The query of `server` is not used.
         """
-        from raftchaos.analytics.resources.discovery import Group, discover
-
         views = await self.objectives()
         present_group = Group(
             members=[view.objective for view in views if view.group == group],
@@ -83,8 +82,6 @@ class ObjectiveCalls(ClientBase):
         return await discover(server, catalog, present_group, self._query_values)
 
     async def _query_values(self, source: PrometheusSource) -> Sequence[SeriesValue]:
-        from raftchaos.client.messages.objectives import QueryBody, QueryValues
-
         body = QueryBody(source)
         response = await self._post("/objectives/query", QueryValues, body, attempt_timeout=_CHECK_TIMEOUT_SECONDS)
         return response.series

@@ -4,8 +4,6 @@ These commands then call the other members in the peer's address book (see `raft
 `fault revert --all` uses the same book to learn about the faults that it cannot reach.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client
@@ -24,6 +22,8 @@ from raftchaos.common.identity.address_book import AddressBook, read_address_boo
 from raftchaos.common.identity.local_data_dirs import is_in_default_folder, local_data_dirs
 from raftchaos.common.network.address import HTTP_PREFIX, is_peer_named
 from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
+lazy from raftchaos.common.identity.certificates import load_certificates
+lazy from raftchaos.common.identity.tls import client_context
 
 _STATUS_TIMEOUT_SECONDS: Final = 3.0
 _FROZEN_AFTER_SECONDS: Final = 2.0
@@ -207,8 +207,6 @@ class MemberFallback(NamedTuple):
 
 def _is_same_cluster(login: Login, book: AddressBook) -> bool:
     """Return whether a login and a peer trust a common authority. Their addresses may be spelled differently."""
-    from raftchaos.common.identity.certificates import load_certificates
-
     if book.tls is None:
         return False
     try:
@@ -256,8 +254,6 @@ def _call_members[T](peer: AbsentPeer, request: Callable[[Client], Coroutine[Any
 
 
 def _credentials(book: AddressBook) -> Credentials:
-    from raftchaos.common.identity.tls import client_context
-
     if book.tls is None:
         return Credentials(insecure=True)
     try:

@@ -1,18 +1,22 @@
 """The client's methods for schedules and freezes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftchaos.client.base import ClientBase, path_segment, random_id
 from raftchaos.client.messages.cluster import RemovalResponse
 from raftchaos.common.identity.impersonation import Impersonation
+lazy from raftchaos.client.messages.schedules import (
+    FreezeBody,
+    Freezes,
+    FreezeView,
+    Schedules,
+    ScheduleView,
+    TriggerBody,
+)
+lazy from raftchaos.verdicts.results.tasks import ScheduleBody, TaskView
 
 # The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
-if TYPE_CHECKING:
-    from raftchaos.client.messages.schedules import FreezeView, ScheduleView
-    from raftchaos.verdicts.results.tasks import TaskView
 
 
 class ScheduleCalls(ClientBase):
@@ -34,41 +38,27 @@ class ScheduleCalls(ClientBase):
             impersonation: The user on whose behalf the caller saves the schedule.
             may_replace: Whether it replaces a different schedule of the same name, instead of raising Conflict.
         """
-        from raftchaos.client.messages.schedules import ScheduleView
-        from raftchaos.verdicts.results.tasks import ScheduleBody
-
         body = ScheduleBody(document, list(scenarios), impersonation, may_replace=may_replace)
         return await self._post_document("/schedules", ScheduleView, body)
 
     async def schedules(self) -> tuple[ScheduleView, ...]:
         """Return all schedules, sorted by name."""
-        from raftchaos.client.messages.schedules import Schedules
-
         return (await self._get("/schedules", Schedules, fresh=True)).schedules
 
     async def schedule(self, name: str, *, strong: bool = False) -> ScheduleView:
         """Return a schedule with its upcoming and recent start times. If `strong` is true, the read is linearizable."""
-        from raftchaos.client.messages.schedules import ScheduleView
-
         return await self._get(f"/schedules/{path_segment(name)}", ScheduleView, strong=strong, fresh=True)
 
     async def suspend_schedule(self, name: str) -> ScheduleView:
         """Suspend a schedule, so that it starts no tasks."""
-        from raftchaos.client.messages.schedules import ScheduleView
-
         return await self._post(f"/schedules/{path_segment(name)}/suspend", ScheduleView)
 
     async def resume_schedule(self, name: str) -> ScheduleView:
         """Resume a schedule. Start times that it missed while suspended are skipped."""
-        from raftchaos.client.messages.schedules import ScheduleView
-
         return await self._post(f"/schedules/{path_segment(name)}/resume", ScheduleView)
 
     async def trigger_schedule(self, name: str) -> TaskView:
         """Run the experiment of a schedule now, in addition to its regular times. Return the task."""
-        from raftchaos.client.messages.schedules import TriggerBody
-        from raftchaos.verdicts.results.tasks import TaskView
-
         return await self._post(f"/schedules/{path_segment(name)}/trigger", TaskView, TriggerBody(random_id(name)))
 
     async def remove_schedule(self, name: str) -> None:
@@ -77,15 +67,11 @@ class ScheduleCalls(ClientBase):
 
     async def freeze(self, from_ms: int, to_ms: int, *, reason: str = "") -> tuple[FreezeView, ...]:
         """Block new tasks during a period, given in milliseconds since the epoch. Return all freezes."""
-        from raftchaos.client.messages.schedules import FreezeBody, Freezes
-
         body = FreezeBody(from_ms=from_ms, to_ms=to_ms, reason=reason, id=random_id("freeze"))
         return (await self._post("/freezes", Freezes, body)).freezes
 
     async def freezes(self) -> tuple[FreezeView, ...]:
         """Return the current and future freezes."""
-        from raftchaos.client.messages.schedules import Freezes
-
         return (await self._get("/freezes", Freezes, fresh=True)).freezes
 
     async def remove_freeze(self, freeze: str) -> None:

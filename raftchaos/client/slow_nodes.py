@@ -1,7 +1,5 @@
 """Repeat a request that the cluster has refused only because a node was busy, so that a table keeps all its cells."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final

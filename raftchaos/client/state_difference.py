@@ -1,7 +1,5 @@
 """The sentences about peers whose replicated states differ, for the status and the log."""
 
-from __future__ import annotations
-
 from raftchaos.client.messages.cluster import StateDifference
 from raftchaos.common.text import format_names
 

@@ -1,18 +1,25 @@
 """The client's methods for suites and their runs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from raftchaos.client.base import ClientBase, path_segment, random_id
 from raftchaos.client.messages.cluster import RemovalResponse
 from raftchaos.client.transport import PREFIX, ApiRequest
 from raftchaos.common.identity.impersonation import Impersonation
+lazy from raftchaos.client.messages.suites import (
+    CancelSuiteRunBody,
+    SaveSuiteBody,
+    StartSuiteBody,
+    SuiteRunBody,
+    SuiteRunRow,
+    SuiteRuns,
+    SuiteRunView,
+    Suites,
+    SuiteView,
+)
 
 # The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
-if TYPE_CHECKING:
-    from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView, SuiteView
 
 _REPORT_TIMEOUT_SECONDS: Final = 60.0
 """A peer may collect the details of the tasks for 15 s, and then has to render them."""
@@ -31,32 +38,22 @@ class SuiteCalls(ClientBase):
             impersonation: The user on whose behalf the caller saves the suite.
             may_replace: Whether it replaces a different suite of the same name, instead of raising Conflict.
         """
-        from raftchaos.client.messages.suites import SaveSuiteBody, SuiteView
-
         return await self._post_document("/suites", SuiteView, SaveSuiteBody(document, impersonation, may_replace))
 
     async def suites(self) -> tuple[SuiteView, ...]:
         """Return all saved suites, sorted by name."""
-        from raftchaos.client.messages.suites import Suites
-
         return (await self._get("/suites", Suites, fresh=True)).suites
 
     async def suite(self, name: str, *, strong: bool = False) -> SuiteView:
         """Return a saved suite with its runs. If `strong` is true, the read is linearizable."""
-        from raftchaos.client.messages.suites import SuiteView
-
         return await self._get(f"/suites/{path_segment(name)}", SuiteView, strong=strong, fresh=True)
 
     async def suspend_suite(self, name: str) -> SuiteView:
         """Suspend the schedule of a suite."""
-        from raftchaos.client.messages.suites import SuiteView
-
         return await self._post(f"/suites/{path_segment(name)}/suspend", SuiteView)
 
     async def resume_suite(self, name: str) -> SuiteView:
         """Resume the schedule of a suite. Start times that it missed while suspended are skipped."""
-        from raftchaos.client.messages.suites import SuiteView
-
         return await self._post(f"/suites/{path_segment(name)}/resume", SuiteView)
 
     async def remove_suite(self, name: str) -> None:
@@ -73,8 +70,6 @@ class SuiteCalls(ClientBase):
         repaired: Sequence[str] = (),
     ) -> SuiteRunView:
         """Run a saved suite now. The other arguments and the errors are those of `run_suite`."""
-        from raftchaos.client.messages.suites import StartSuiteBody, SuiteRunView
-
         body = StartSuiteBody(id=run_id or random_id(name), attended=attended, resume=resume, repaired=tuple(repaired))
         return await self._post(f"/suites/{path_segment(name)}/start", SuiteRunView, body)
 
@@ -103,8 +98,6 @@ class SuiteCalls(ClientBase):
             Halted: An emergency stop is in force.
             Refused: A freeze is in effect, or the cluster has no room for the run.
         """
-        from raftchaos.client.messages.suites import SuiteRunBody, SuiteRunView
-
         metadata = document.get("metadata")
         body = SuiteRunBody(
             document=document,
@@ -118,14 +111,10 @@ class SuiteCalls(ClientBase):
 
     async def suite_runs(self, suite: str | None = None) -> tuple[SuiteRunRow, ...]:
         """Return the kept and the unfinished runs of one suite, saved or not, or of all. The newest is first."""
-        from raftchaos.client.messages.suites import SuiteRuns
-
         return (await self._get("/suite-runs", SuiteRuns, {"suite": suite or ""}, fresh=True)).runs
 
     async def suite_run(self, run_id: str, *, strong: bool = False) -> SuiteRunView:
         """Return a suite run with its cells. If `strong` is true, the read is linearizable."""
-        from raftchaos.client.messages.suites import SuiteRunView
-
         return await self._get(f"/suite-runs/{path_segment(run_id)}", SuiteRunView, strong=strong, fresh=True)
 
     async def suite_run_report(self, run_id: str, form: str = "html") -> str:
@@ -141,8 +130,6 @@ class SuiteCalls(ClientBase):
 
     async def renew_suite_run(self, run_id: str) -> SuiteRunView:
         """Renew the lease of an attended run, which is due every `SUITE_RENEWAL_SECONDS`, and return the run."""
-        from raftchaos.client.messages.suites import SuiteRunView
-
         return await self._post(f"/suite-runs/{path_segment(run_id)}/renew", SuiteRunView)
 
     async def cancel_suite_run(self, run_id: str, *, reason: str = "", keep_task: bool = False) -> SuiteRunView:
@@ -150,7 +137,5 @@ class SuiteCalls(ClientBase):
 
         The response names that task in `progress`, so that the caller can have its reverts confirmed.
         """
-        from raftchaos.client.messages.suites import CancelSuiteRunBody, SuiteRunView
-
         body = CancelSuiteRunBody(reason, keep_task)
         return await self._post(f"/suite-runs/{path_segment(run_id)}/cancel", SuiteRunView, body)

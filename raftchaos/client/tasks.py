@@ -1,12 +1,10 @@
 """The client's methods for submitting, controlling and waiting for tasks, and for streaming the cluster's events."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftchaos.client.base import ClientBase, Json, path_segment, random_id
 from raftchaos.client.endpoints import NotSentError
@@ -24,12 +22,12 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.network.sse import ServerSentEvent
 from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
+lazy from raftchaos.analytics.results.moved import MovedMetrics, MovedMetricsResponse
+lazy from raftchaos.experiments.validation.messages import PreviewBody
+lazy from raftchaos.verdicts.results.report import TaskReport
+lazy from raftchaos.verdicts.results.tasks import CancelBody, PreviewResponse, RerunBody, TaskBody, Tasks, TaskView
 
 # The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
-if TYPE_CHECKING:
-    from raftchaos.analytics.results.moved import MovedMetrics
-    from raftchaos.verdicts.results.report import TaskReport
-    from raftchaos.verdicts.results.tasks import PreviewResponse, Tasks, TaskView
 
 FINAL_EVENTS_TIMEOUT_SECONDS = 1.0
 """The time to wait for the last events of a finished task."""
@@ -68,8 +66,6 @@ class TaskCalls(ClientBase):
             Conflict: The id belongs to a task with a different document.
             OutcomeUnknown: The task may have been accepted. The error's details contain its id.
         """
-        from raftchaos.verdicts.results.tasks import TaskBody, TaskView
-
         submitted_id = task_id or new_task_id(document)
         try:
             return await self._post_document(
@@ -90,8 +86,6 @@ class TaskCalls(ClientBase):
         Raises:
             Refused: The complete experiment is no longer stored on any node.
         """
-        from raftchaos.verdicts.results.tasks import RerunBody, TaskView
-
         experiment_name, _, _ = task.rpartition("-")  # A generated id is the experiment's name plus a random suffix.
         body = RerunBody("new" if new_seed else "same", task_id or random_id(experiment_name or task))
         return await self._post(f"/tasks/{path_segment(task)}/rerun", TaskView, body)
@@ -100,9 +94,6 @@ class TaskCalls(ClientBase):
         self, document: Mapping[str, Any], *, scenarios: Sequence[Mapping[str, Any]] = ()
     ) -> PreviewResponse:
         """Return what the experiment would do now and whether it would be accepted, without running it."""
-        from raftchaos.experiments.validation.messages import PreviewBody
-        from raftchaos.verdicts.results.tasks import PreviewResponse
-
         body = PreviewBody(document, list(scenarios))
         # The peer may have to start its probe process, and to query a monitoring server.
         attempt_timeout = ATTEMPT_TIMEOUT_SECONDS + limits.PROBES_SILENCE_TIMEOUT
@@ -113,8 +104,6 @@ class TaskCalls(ClientBase):
 
         To get the next page, pass the result's `next` field as `after`.
         """
-        from raftchaos.verdicts.results.tasks import Tasks
-
         return await self._get("/tasks", Tasks, {"limit": str(limit), "after": after}, fresh=True)
 
     async def task(self, task: str, *, strong: bool = False) -> TaskView:
@@ -122,8 +111,6 @@ class TaskCalls(ClientBase):
 
         If `strong` is true, the read is linearizable.
         """
-        from raftchaos.verdicts.results.tasks import TaskView
-
         return await self._get(f"/tasks/{path_segment(task)}", TaskView, strong=strong, fresh=True)
 
     async def report(
@@ -140,8 +127,6 @@ class TaskCalls(ClientBase):
             NotFound: The task does not exist.
             Refused: The task has not ended, and `so_far` is false.
         """
-        from raftchaos.verdicts.results.report import TaskReport
-
         attempt_timeout = limits.FANOUT_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
         query = {"soFar": "true"} if so_far else {}
         if anomalies:  # The peer asks its own analyst, and then those of the other nodes.
@@ -164,8 +149,6 @@ class TaskCalls(ClientBase):
             NotFound: The task does not exist.
             Refused: The task has not ended.
         """
-        from raftchaos.analytics.results.moved import MovedMetricsResponse
-
         path = f"{PREFIX}/tasks/{path_segment(task)}/moved-metrics"
         request = ApiRequest("GET", path, response_type=MovedMetricsResponse)
         timeout = limits.FANOUT_TIMEOUT + limits.MOVED_METRICS_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
@@ -174,14 +157,10 @@ class TaskCalls(ClientBase):
 
     async def cancel(self, task: str, *, reason: str = "") -> TaskView:
         """Cancel a task and begin to revert its faults (see `confirm_reverts`). Return the task."""
-        from raftchaos.verdicts.results.tasks import CancelBody, TaskView
-
         return await self._post(f"/tasks/{path_segment(task)}/cancel", TaskView, CancelBody(reason))
 
     async def pause(self, task: str) -> TaskView:
         """Pause a task, and return it. Its faults are reverted and stay inactive until the task is resumed."""
-        from raftchaos.verdicts.results.tasks import TaskView
-
         return await self._post(f"/tasks/{path_segment(task)}/pause", TaskView)
 
     async def confirm_reverts(self, task: str | None = None, *, peer: str | None = None) -> RevertConfirmation:
@@ -202,14 +181,10 @@ class TaskCalls(ClientBase):
 
     async def resume_task(self, task: str) -> TaskView:
         """Resume a paused task for its remaining time. Return the task."""
-        from raftchaos.verdicts.results.tasks import TaskView
-
         return await self._post(f"/tasks/{path_segment(task)}/resume", TaskView)
 
     async def approve(self, task: str) -> TaskView:
         """Approve a task that another user has submitted, so that it can start. Return the task."""
-        from raftchaos.verdicts.results.tasks import TaskView
-
         return await self._post(f"/tasks/{path_segment(task)}/approve", TaskView)
 
     async def wait(

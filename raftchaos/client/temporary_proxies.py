@@ -1,7 +1,5 @@
 """The client's side of temporary proxies, which exist only for as long as their owner renews them."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import logging

@@ -6,8 +6,6 @@ The transport distinguishes a request that certainly had no effect (`NotSentErro
 (`ResponseLostError`), so that it can tell the caller whether a failed write may have happened.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time
@@ -36,6 +34,7 @@ from raftchaos.common.network.address import HTTP_PREFIX, parse_peers
 from raftchaos.common.network.blocking_http import EmptyResponseError, HttpEndpoint
 from raftchaos.common.network.sse import Decoder, ServerSentEvent
 from raftchaos.common.schema.api_body import ApiResponse
+lazy from raftchaos.common.identity.tls import explain_tls_error
 
 PREFIX = "/api/v1"
 ATTEMPT_TIMEOUT_SECONDS = 5.0  # This is longer than a peer needs to report that it has no quorum.
@@ -282,8 +281,6 @@ def _translate_errors(address: str) -> Iterator[None]:
 
 
 def _describe_error(error: BaseException) -> str:
-    from raftchaos.common.identity.tls import explain_tls_error
-
     if isinstance(error, TimeoutError):
         return "no response in time"
     if isinstance(error, EmptyResponseError):

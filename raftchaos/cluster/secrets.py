@@ -4,8 +4,6 @@
 from commands, so they cannot quote a secret that `conceal_command` has removed.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.cluster_state import ClusterState

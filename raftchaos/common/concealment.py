@@ -4,8 +4,6 @@
 they occur.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import html
@@ -13,12 +11,10 @@ import json
 import re
 from collections.abc import Container, Iterable, Mapping
 from functools import cache
-from typing import Any, Final, Literal, TypeVar, get_args, get_origin
+from typing import Any, Final, Literal, get_args, get_origin
 from urllib.parse import quote, quote_plus, unquote, urlsplit
 
 from msgspec import Struct, structs
-
-T = TypeVar("T")
 
 MASK: Final = "***"
 MIN_SECRET_LENGTH: Final = 4
@@ -72,7 +68,7 @@ class Concealer:
         """Return a concealer for what others say about the values. It uses `MASK`, so no text outgrows its limit."""
         return cls({part: MASK for value in values for part in _with_url_parts(value)}, names)
 
-    def conceal(self, value: T) -> T:
+    def conceal[T](self, value: T) -> T:
         """Return a copy of a text, a record or plain data without the values. Keys and choices stay as they are."""
         concealed: T = value if self._pattern is None else self._walk(value)
         return concealed

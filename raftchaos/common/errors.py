@@ -6,8 +6,6 @@ error guarantees that the operation did not happen. After any other error the ou
 with the same request id.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, ClassVar, Final, NamedTuple

@@ -4,8 +4,6 @@ Events are derived from the commands of the replicated log. Every peer (member o
 same sequence.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Any
 

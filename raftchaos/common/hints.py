@@ -5,8 +5,6 @@ a suggested spelling, the hint is a dataclass whose `code` attribute is a stable
 of either kind. That text is for people, and is never parsed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Any, ClassVar, Final

@@ -4,8 +4,6 @@ A constant that only one module needs is defined in that module. Times are in se
 unit. Names that end in `_BYTES` are sizes, and names that end in `_LENGTH` are string lengths.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 # ---- leases and node health (see raftchaos.cluster.leases)

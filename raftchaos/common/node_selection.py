@@ -1,7 +1,5 @@
 """The rule that selects the nodes on which a step, a probe or a load runs."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Annotated, Final

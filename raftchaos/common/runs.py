@@ -1,7 +1,5 @@
 """The identifier and the status of a run, which is one step of a task on one node."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final, NamedTuple
 

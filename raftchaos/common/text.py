@@ -4,8 +4,6 @@ The replicated state machine stores what `clip` and `shorten_message` return, so
 format, and must not change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

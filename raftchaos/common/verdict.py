@@ -1,7 +1,5 @@
 """The verdict of an experiment or a scan, and the exit code that stands for it."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

@@ -7,8 +7,6 @@ A cell claims only what was seen. Any probe can show that a service degraded or 
 probe shows that requests or work have met the fault. Without that, passing checks prove nothing.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

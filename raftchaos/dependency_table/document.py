@@ -1,7 +1,5 @@
 """The report of a suite run for people, from which HTML and Markdown are written."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Final

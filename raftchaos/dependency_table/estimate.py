@@ -1,7 +1,5 @@
 """Estimates the time of an experiment from its steps, for a service that recovers without delay."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.experiments.resolved import ResolvedOrchestration

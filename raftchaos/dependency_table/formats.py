@@ -1,7 +1,5 @@
 """Render a suite run in each format: its summary, its table, and then the reports of its experiments."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The wording of what a run knows about its cells besides their reports: changes, acceptances, and skipped cells."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from datetime import UTC, datetime

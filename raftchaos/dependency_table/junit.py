@@ -1,7 +1,5 @@
 """The test cases of a suite run. A cell is one case, so a CI server counts as many failures as the table has."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The few words in each cell of the dependency table. A pass and a failure never have the same label."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

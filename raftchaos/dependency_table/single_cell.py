@@ -1,7 +1,5 @@
 """The cell of an experiment that has run by itself, outside of a suite run."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftchaos.client.messages.table import Matrix

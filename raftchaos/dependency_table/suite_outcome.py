@@ -1,7 +1,5 @@
 """The cells of a suite run, their counts, and the run's exit code."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Turns the report of a suite run's task into the result that the run stores, and reads the cell back from it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

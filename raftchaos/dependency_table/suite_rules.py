@@ -6,8 +6,6 @@ Experiments run one at a time. Outside of Kubernetes, the cluster counts every o
 two experiments without a common dependency could turn each other's failures into inconclusive verdicts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

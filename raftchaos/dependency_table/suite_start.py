@@ -1,7 +1,5 @@
 """What a suite run takes from the past when it begins: each cell's history, and the results of a resumed run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftchaos.cluster.state.cells import CellKey, StoredCell

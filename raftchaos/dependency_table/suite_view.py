@@ -1,7 +1,5 @@
 """The one view of a suite run, which the command line, the console, the notifiers and the reports render."""
 
-from __future__ import annotations
-
 from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteProgress, SuiteRunRow, SuiteRunView
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun

@@ -1,7 +1,5 @@
 """Summarize a suite run: the share of cells that passed, its trend, the changes, and the failures by their harm."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftchaos.client.messages.suite_summary import (

@@ -1,7 +1,5 @@
 """The wording of a suite run's summary, which the command line, the reports and the notifiers share."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

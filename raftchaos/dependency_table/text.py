@@ -1,7 +1,5 @@
 """The wording of the dependency table, which the command line and all formats of reports share."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, assert_never

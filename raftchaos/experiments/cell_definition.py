@@ -1,7 +1,5 @@
 """The cell of the dependency table that an experiment tests, in the form in which the cluster stores it."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The summary of a probe's results in one task, which the cluster stores and the `when` of a step can read."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

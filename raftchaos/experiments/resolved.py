@@ -7,8 +7,6 @@ experiment. Values that are out of range are rejected when a record is decoded (
 A *safeguard* is a built-in protection that an experiment can switch off.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from enum import StrEnum
@@ -18,8 +16,20 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, field, msgpack
 from msgspec.structs import replace
 
-from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.limits import (
+    MAX_DEADLINE,
+    MAX_DOCUMENT_DEPTH,
+    MAX_HOOKS,
+    MAX_ITERATIONS,
+    MAX_LOADS,
+    MAX_NODES,
+    MAX_PROBES,
+    MAX_PROXY_NAME_LENGTH,
+    MAX_ROLLOUT_STAGES,
+    MAX_STEP_DURATION,
+    MAX_STEPS,
+)
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import Count, Integer, Record, is_plain, pack
 from raftchaos.common.runs import RunId
@@ -34,7 +44,7 @@ DEFAULT_RECOVERY_TIMEOUT_SECONDS: Final = 60.0
 SERVICE_RECOVERY_TIMEOUT_SECONDS: Final = 90
 """The default with a `service` probe, which judges silence. Sound clients wait for up to a minute between attempts."""
 
-_Deadline = Annotated[float, Meta(gt=0, le=limits.MAX_DEADLINE)]
+_Deadline = Annotated[float, Meta(gt=0, le=MAX_DEADLINE)]
 
 
 class OnNoTargets(StrEnum):
@@ -47,7 +57,7 @@ class OnNoTargets(StrEnum):
 class ResolvedRollout(Record, frozen=True, omit_defaults=True):
     """A rollout, which repeats the steps in *stages*, each on more nodes than the previous one."""
 
-    stages: Annotated[tuple[TargetRule, ...], Meta(min_length=1, max_length=limits.MAX_ROLLOUT_STAGES)]
+    stages: Annotated[tuple[TargetRule, ...], Meta(min_length=1, max_length=MAX_ROLLOUT_STAGES)]
     """The size of each stage, as a `count` or a `percent`."""
     hold_seconds: DelaySeconds
     """The time for which the service must stay healthy after a stage."""
@@ -105,9 +115,9 @@ class ResolvedAssertion(Record, frozen=True):
     """A condition on the whole task. `raftchaos.experiments.spec.assertions` describes each kind."""
 
     kind: AssertionKind
-    threshold: Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
+    threshold: Annotated[float, Meta(ge=0, le=MAX_DEADLINE)]
     """The threshold, whose unit depends on the kind."""
-    subject: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)] = ""
+    subject: Annotated[str, Meta(max_length=MAX_PROXY_NAME_LENGTH)] = ""
     """The name of the probe, proxy or load that the assertion is about. Empty for the kind
     `MAX_UNEXPECTED_ANOMALIES`."""
 
@@ -119,7 +129,7 @@ class ResolvedAssertion(Record, frozen=True):
         return f"{self.subject}: {self.kind} {self.threshold:g}" if self.subject else f"{self.kind} {self.threshold:g}"
 
 
-_Steps = Annotated[tuple[ResolvedStep, ...], Meta(min_length=1, max_length=limits.MAX_STEPS)]
+_Steps = Annotated[tuple[ResolvedStep, ...], Meta(min_length=1, max_length=MAX_STEPS)]
 
 
 class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
@@ -134,19 +144,17 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     seed: Integer
     description: str = ""
     on_no_targets: OnNoTargets = OnNoTargets.FAIL
-    steady_state: Annotated[tuple[ResolvedProbe, ...], Meta(max_length=limits.MAX_PROBES + 1 + limits.MAX_LOADS)] = ()
+    steady_state: Annotated[tuple[ResolvedProbe, ...], Meta(max_length=MAX_PROBES + 1 + MAX_LOADS)] = ()
     """The document's probes, followed by the health probe of `safety.abortOnHealthBelow` and the recovery checks."""
-    recovery_timeout_seconds: Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)] = (
-        DEFAULT_RECOVERY_TIMEOUT_SECONDS
-    )
+    recovery_timeout_seconds: Annotated[float, Meta(gt=0, le=MAX_STEP_DURATION)] = DEFAULT_RECOVERY_TIMEOUT_SECONDS
     """The time after the last fault within which the steady state must hold again."""
-    assertions: Annotated[tuple[ResolvedAssertion, ...], Meta(max_length=limits.MAX_PROBES + limits.MAX_LOADS)] = ()
+    assertions: Annotated[tuple[ResolvedAssertion, ...], Meta(max_length=MAX_PROBES + MAX_LOADS)] = ()
 
-    load: Annotated[tuple[ResolvedLoad, ...], Meta(max_length=limits.MAX_LOADS)] = ()
-    iterations: Annotated[int, Meta(ge=1, le=limits.MAX_ITERATIONS)] = 1
+    load: Annotated[tuple[ResolvedLoad, ...], Meta(max_length=MAX_LOADS)] = ()
+    iterations: Annotated[int, Meta(ge=1, le=MAX_ITERATIONS)] = 1
     """The number of times that the sequence of steps runs."""
     steps_in_parallel: bool = False
-    hooks: Annotated[tuple[ResolvedHook, ...], Meta(max_length=limits.MAX_HOOKS)] = ()
+    hooks: Annotated[tuple[ResolvedHook, ...], Meta(max_length=MAX_HOOKS)] = ()
     reporting_enabled: bool = True
     """Whether the nodes keep their observations for the task's report."""
     require_approval: bool = False
@@ -162,7 +170,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """The Kubernetes namespace of the experiment's document, or "" if it has none."""
     consents: tuple[BoundedName, ...] = ()
     """The side effects that the experiment allows, as values of `Consent`."""
-    service_nodes: Annotated[tuple[str, ...], Meta(max_length=limits.MAX_NODES)] | None = None
+    service_nodes: Annotated[tuple[str, ...], Meta(max_length=MAX_NODES)] | None = None
     """The nodes that ran all `services` at submission, among which the targets are chosen. None if it names none."""
     cell: CellDefinition | None = None
     """The cell of the dependency table that gets the result, if any."""
@@ -175,7 +183,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """
 
     def __post_init__(self) -> None:
-        if not is_plain(self.variables, limits.MAX_DOCUMENT_DEPTH):
+        if not is_plain(self.variables, MAX_DOCUMENT_DEPTH):
             raise ValueError("the variables are not plain data, or are nested too deeply")
 
     @cached_property

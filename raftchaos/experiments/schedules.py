@@ -3,8 +3,6 @@
 Each execution of a schedule is a task.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Annotated, Self
 

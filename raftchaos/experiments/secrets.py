@@ -3,8 +3,6 @@
 A value that selects something, such as a proxy or a node, stays visible in that place: the cluster lists these names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

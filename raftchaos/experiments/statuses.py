@@ -3,8 +3,6 @@
 This module needs no library, so that clients can use it.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from raftchaos.common.verdict import EXIT_CODES, Verdict

@@ -1,7 +1,5 @@
 """Suites in the form that the cluster stores, and the terms in which their runs are described."""
 
-from __future__ import annotations
-
 import hashlib
 from enum import StrEnum
 from typing import Annotated, Final

@@ -4,8 +4,6 @@ Each cell is the result of one experiment, whose annotations say where it belong
 such experiments, and `raftchaos.dependency_table` derives the cells from their reports.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Final, Self

@@ -5,8 +5,7 @@ CLOCK_BOOTTIME, and the cluster keeps extending it. The *executor* (`raftchaos.f
 pulses and retries, so a fault does not deal with them unless it opts in.
 """
 
-from __future__ import annotations
-
+import builtins
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -343,7 +342,7 @@ class CatalogFault[P: Parameters]:
     holds_deadline = False
     ends_targets = False
 
-    def __init__(self, catalog: FaultType, parameters: type[P], host: Host) -> None:
+    def __init__(self, catalog: FaultType, parameters: builtins.type[P], host: Host) -> None:
         """Create the fault.
 
         Args:

@@ -1,15 +1,11 @@
 """A bounded cache for the data that a fault gathers in `resolve` and needs again in `inject`."""
 
-from __future__ import annotations
-
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 _MAX_ENTRIES: Final = 1_000
 
 
-class TargetCache(dict[str, T]):
+class TargetCache[T](dict[str, T]):
     """A dictionary keyed by target, such as `process:42`, that evicts its oldest entries when it is full.
 
     Eviction is needed because a target may be resolved but never injected, so nothing else would remove its entry.

@@ -3,8 +3,6 @@
 The reaper imports this module, so it must use no third-party libraries.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final, Self

@@ -4,8 +4,6 @@ The result is the cell that the task's report carries. The replicated state show
 leader completes what the old one has left.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

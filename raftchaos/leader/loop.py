@@ -7,8 +7,6 @@ Nodes send pings, and the leader renews their leases with pongs. Before it sends
 majority that it still leads. This confirmation is called a *round*, and one round serves all waiting pings.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -3,8 +3,6 @@
 A task's `orchestration` is its experiment document, and a `Progress` combines a task with its runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Writes a peer's audit trail, and delivers notifications while the peer is the cluster's leader."""
 
-from __future__ import annotations
-
 import asyncio
 
 from raftchaos.common.system.clock import Clock

@@ -4,8 +4,6 @@ Nobody watches a scheduled experiment start, so it must not add a fault to a ser
 Warnings are not replicated. The nodes report them to the leader, and only the outcome enters the log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final, Protocol
 

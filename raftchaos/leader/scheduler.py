@@ -1,7 +1,5 @@
 """The cron scheduler, which starts the tasks of schedules, and the runs of suites, when they are due."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Final

@@ -4,8 +4,6 @@ All that a run has done is in the replicated state, so a new leader continues it
 often it has found a node busy, and a new leader merely begins to count again.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

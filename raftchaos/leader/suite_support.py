@@ -1,7 +1,5 @@
 """Connects the suite runner to `raftchaos.onboarding`, which knows what `init` would write for the running system."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final

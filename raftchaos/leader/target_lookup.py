@@ -1,7 +1,5 @@
 """Completes a stored experiment just before its task starts, since its services and objectives may have changed."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from raftchaos.cluster.state.cluster_state import ClusterState

@@ -10,8 +10,6 @@ tasks, so a breach never has to wait for another task's verdict before its fault
 An exception in the evaluation is logged, and ends the tasks that it concerns (see `planning.after_error`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Final, NamedTuple

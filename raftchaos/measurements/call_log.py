@@ -7,8 +7,6 @@ Times are in milliseconds. They are on the boot clock when they are recorded, an
 when they are sent to the leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated, Final, NamedTuple
 

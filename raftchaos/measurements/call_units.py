@@ -1,7 +1,5 @@
 """The units in which the traffic through a proxy is counted."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

@@ -1,7 +1,5 @@
 """How a request's path is written in the name of its endpoint, such as `GET /orders/{id}`."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

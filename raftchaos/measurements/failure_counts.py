@@ -1,7 +1,5 @@
 """Bounded counts of the ways in which requests have failed."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -4,8 +4,6 @@ After an upgrade, a peer has one process that accepts new connections, and other
 Statistics are also added up when several endpoints or operations are renamed to the same name.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import reduce

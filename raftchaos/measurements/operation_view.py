@@ -1,7 +1,5 @@
 """The statistics of one kind of command or query, as the API and the reports show them."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.api_body import ApiObject
 
 

@@ -3,8 +3,6 @@
 The statistics are grouped by the proxy that relayed the command and by the command's name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain
 from typing import Annotated, Final, NamedTuple

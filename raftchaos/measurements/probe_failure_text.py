@@ -1,7 +1,5 @@
 """The user-facing descriptions of probe failures. No other module builds or parses this text."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, assert_never
 

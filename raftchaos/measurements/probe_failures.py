@@ -17,8 +17,6 @@ To add a kind, define its struct here, add it to `ProbeFailure`, and give it a m
 are part of the API and of the stored formats.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta

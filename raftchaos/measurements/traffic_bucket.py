@@ -8,8 +8,6 @@ buckets up. Nodes also exchange recorded traffic in the form of buckets.
 `BucketClock` converts the timestamps of another process's buckets to the clock of the replicated log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Annotated, Any, Final, NamedTuple, Self
 

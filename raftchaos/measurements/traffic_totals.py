@@ -1,7 +1,5 @@
 """Totals of the traffic that the proxy process has relayed since it or its peer last started, exported as metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, Self
 

@@ -8,8 +8,6 @@ Each line of a file is either a record or a gap, which marks records that are pe
 writing them fails, or if a snapshot replaces their part of the Raft log before they are written.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gzip

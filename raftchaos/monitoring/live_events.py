@@ -5,8 +5,6 @@ The metrics are the number of events of each type, the durations of tasks and st
 A slot has several runs if the step is retried.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from typing import Any

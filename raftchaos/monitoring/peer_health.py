@@ -1,7 +1,5 @@
 """The results of a peer's checks of itself, which its API and its metrics report."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raftchaos.faults.results.observed_faults import ObservedFault

@@ -4,8 +4,6 @@ A peer rests while it is healthy and no task needs it (see `cluster.leases.parti
 pings only to show that it is alive.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Makes a backup of the replicated state that this node has applied."""
 
-from __future__ import annotations
-
 from raftchaos._version import VERSION
 from raftchaos.cluster.secrets import state_without_secrets
 from raftchaos.cluster.state_machine.backup import Backup

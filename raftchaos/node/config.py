@@ -11,8 +11,6 @@ The config file is YAML. Its keys are the names of the flags, plus the peer's pr
 A flag overrides the file, and the file overrides the default.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 import os
@@ -20,7 +18,8 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from types import UnionType
+from typing import Any, Final, get_args
 
 from raftchaos.common import limits
 from raftchaos.common.errors import InvalidDocument, UsageError
@@ -38,11 +37,12 @@ from raftchaos.common.network.address import (
 from raftchaos.common.schema.names import sanitize_name
 from raftchaos.common.system import portability
 from raftchaos.common.system.files import absolute_path, read_text
-
-if TYPE_CHECKING:
-    from raftchaos.common.schema.errors import Origin, Problems
-    from raftchaos.common.schema.violations import Violation
-    from raftchaos.monitoring.notifiers.config import NotifierSettings
+lazy from raftchaos.analytics.results.recorded_metrics import parse_objectives
+lazy from raftchaos.common.schema.errors import Origin, Problems, format_value
+lazy from raftchaos.common.schema.names import LABEL_RULE, NAME_RULE, PROXY_NAME_RULE, is_label, is_name, is_proxy_name
+lazy from raftchaos.common.schema.violations import DuplicateName, InvalidValue, UnknownField, Violation, WrongType
+lazy from raftchaos.common.schema.yaml_loader import read_yaml
+lazy from raftchaos.monitoring.notifiers.config import NotifierSettings, check_notifiers, notifier_settings
 
 _OPTIONAL_PROXY_KEYS: Final = "certificate", "key", "ca", "clientCertificate", "tls", "cluster"
 # A certificate is renewed halfway through its lifetime, so it stays valid through three days of cluster downtime.
@@ -117,7 +117,7 @@ class PeerSettings:
     probe_link_local: bool = False
     """Whether probes and proxy faults may reach link-local addresses, which include cloud metadata services."""
     log_format: str = "console"
-    notifiers: tuple[NotifierSettings, ...] = ()
+    notifiers: "tuple[NotifierSettings, ...]" = ()
     """The receivers, such as webhooks, to which this peer sends notifications while it is the Raft leader."""
 
     @property
@@ -137,12 +137,17 @@ class PeerSettings:
         return frozenset(parse_address(address, any_port=True)[1] for address in addresses if address)
 
 
-_TYPE_NAMES_BY_KEY: Final = {
-    setting.name.replace("_", "-"): str(setting.type)
+def _value_type(annotation: Any) -> Any:
+    """Return the type of a setting that is given: `Path` for `Path | None`."""
+    return get_args(annotation)[0] if isinstance(annotation, UnionType) else annotation
+
+
+_TYPES_BY_KEY: Final = {
+    setting.name.replace("_", "-"): _value_type(setting.type)
     for setting in fields(PeerSettings)
     if setting.name != "toxiproxy_token"
 }
-SETTING_KEYS: Final = tuple(_TYPE_NAMES_BY_KEY)
+SETTING_KEYS: Final = tuple(_TYPES_BY_KEY)
 
 
 def load_settings(config_file: Path | None, flags: Mapping[str, Any] | None = None) -> PeerSettings:
@@ -164,9 +169,6 @@ def peer_settings(
     Raises:
         UsageError: A value is invalid.
     """
-    from raftchaos.analytics.results.recorded_metrics import parse_objectives
-    from raftchaos.monitoring.notifiers.config import notifier_settings
-
     entries = (*(config or {}).items(), *flags.items())
     values = {key: value for key, value in entries if value not in (None, "", (), [])}
     values["toxiproxy-token"] = os.environ.get(TOXIPROXY_TOKEN_VARIABLE, "")
@@ -177,7 +179,7 @@ def peer_settings(
         api_host, _ = parse_address(values.get("listen", DEFAULT_API), what="--listen")
         values["data-dir"] = default_data_dir(name, config_file if is_loopback(api_host) else None)
     converters: dict[str, Callable[[Any], object]] = {
-        **{key: absolute_path for key, type_name in _TYPE_NAMES_BY_KEY.items() if type_name.startswith("Path")},
+        **{key: absolute_path for key, value_type in _TYPES_BY_KEY.items() if value_type is Path},
         "join": split_addresses,
         "label": _parse_labels,
         "objective": parse_objectives,
@@ -337,10 +339,6 @@ def read_config(path: Path) -> dict[str, Any]:
 
 def parse_config(text: str, path: Path) -> dict[str, Any]:
     """Return the settings in the text of a config file. Raises like `read_config`."""
-    from raftchaos.common.schema.errors import Problems
-    from raftchaos.common.schema.violations import WrongType
-    from raftchaos.common.schema.yaml_loader import read_yaml
-
     problems = Problems()
     documents = read_yaml(text, str(path), problems, SETTING_KEYS)
     _raise_config_problems(problems)
@@ -368,7 +366,7 @@ def _holds_text(path: tuple[str | int, ...]) -> bool:
     key = str(path[0])
     if str(path[-1]).endswith("listen"):
         return False  # A number is a port without a host, which is best reported with its line.
-    return key in ("label", "proxies", "notifiers") or _TYPE_NAMES_BY_KEY.get(key, "").startswith(("str", "Path"))
+    return key in ("label", "proxies", "notifiers") or _TYPES_BY_KEY.get(key) in (str, Path)
 
 
 def _raise_config_problems(problems: Problems) -> None:
@@ -381,18 +379,14 @@ def _raise_config_problems(problems: Problems) -> None:
 
 
 def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> None:
-    from raftchaos.common.schema.errors import format_value
-    from raftchaos.common.schema.violations import UnknownField, WrongType
-    from raftchaos.monitoring.notifiers.config import check_notifiers
-
     for key, value in data.items():
         if key not in SETTING_KEYS:
             problems.add(origin, (key,), "an unknown setting", UnknownField(tuple(SETTING_KEYS)), word=key)
-        elif _TYPE_NAMES_BY_KEY[key].startswith(("str", "Path", "Literal")) and not isinstance(value, str):
+        elif _TYPES_BY_KEY[key] in (str, Path) and not isinstance(value, str):
             problems.add(origin, (key,), format_value(value), WrongType("a string"))
-        elif _TYPE_NAMES_BY_KEY[key] == "bool" and not isinstance(value, bool):
+        elif _TYPES_BY_KEY[key] is bool and not isinstance(value, bool):
             problems.add(origin, (key,), format_value(value), WrongType("true or false"))
-        elif _TYPE_NAMES_BY_KEY[key] == "float" and (isinstance(value, bool) or not isinstance(value, int | float)):
+        elif _TYPES_BY_KEY[key] is float and (isinstance(value, bool) or not isinstance(value, int | float)):
             problems.add(origin, (key,), format_value(value), WrongType("a number of seconds"))
         elif key == "join" and not (isinstance(value, str) or _is_list_of_strings(value)):
             problems.add(origin, (key,), format_value(value), WrongType("HOST:PORT, or a list of such addresses"))
@@ -413,10 +407,6 @@ def _is_list_of_strings(value: object) -> bool:
 
 
 def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
-    from raftchaos.common.schema.errors import format_value
-    from raftchaos.common.schema.names import PROXY_NAME_RULE, is_proxy_name
-    from raftchaos.common.schema.violations import DuplicateName, InvalidValue, UnknownField, WrongType
-
     required_keys = "name", "listen", "upstream"
     if not isinstance(value, list):
         problems.add(origin, ("proxies",), format_value(value), WrongType("a list of {name, listen, upstream}"))
@@ -449,8 +439,6 @@ def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
 
 
 def _validate_address(key: str, text: str) -> Violation | None:
-    from raftchaos.common.schema.violations import InvalidValue
-
     try:
         if key == "upstream":
             parse_service(text, what=key)
@@ -465,8 +453,6 @@ def _validate_address(key: str, text: str) -> Violation | None:
 
 def _parse_labels(labels: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> dict[str, str]:
     """Parse labels from a mapping or from a list of `KEY=VALUE` strings."""
-    from raftchaos.common.schema.names import LABEL_RULE, is_label
-
     if isinstance(labels, Mapping):
         pairs = list(labels.items())
     else:
@@ -489,8 +475,6 @@ def _parse_labels(labels: Mapping[str, Any] | list[Any] | tuple[Any, ...]) -> di
 
 def check_name(name: str, flag: str) -> None:
     """Raise `UsageError` if a name is not valid for a peer or an environment."""
-    from raftchaos.common.schema.names import NAME_RULE, is_name
-
     if not is_name(name):
         raise UsageError(f"found {name!r} for {flag}, expected {NAME_RULE}", hint="for example --name node-1")
 

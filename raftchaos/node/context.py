@@ -3,8 +3,6 @@
 Each entry of the node registry is a `Node`.
 """
 
-from __future__ import annotations
-
 from raftchaos.cluster.secrets import conceal_command
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.dedup import RequestIdGenerator

@@ -1,7 +1,5 @@
 """The data directory of a peer: its exclusive lock, and the identity that is stored in it."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

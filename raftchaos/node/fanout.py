@@ -3,8 +3,6 @@
 The cluster state records each peer as a node, with its name and address.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass

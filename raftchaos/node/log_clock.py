@@ -3,8 +3,6 @@
 The leader uses log time for the timestamps in the Raft log, and for planning.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.cluster.state_machine.machine import ReplicatedState

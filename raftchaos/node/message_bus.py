@@ -1,10 +1,8 @@
 """Typed messages between peers, carried over the Raft connections and dispatched by class name."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -12,7 +10,6 @@ from raftchaos.common.records.record import PeerMessage
 from raftchaos.raft.replicated_log import ReplicatedLog
 
 log = logging.getLogger(__name__)
-M = TypeVar("M", bound=PeerMessage)
 
 
 class MessageBus:
@@ -26,7 +23,7 @@ class MessageBus:
         self._handlers: dict[str, tuple[type[PeerMessage], Callable[[str, Any], None]]] = {}
         replicated_log.on_message(self._on_message)
 
-    def register(self, message_class: type[M], handler: Callable[[str, M], None]) -> None:
+    def register[M: PeerMessage](self, message_class: type[M], handler: Callable[[str, M], None]) -> None:
         """Set the handler for a message class. It receives the sender's name and the message, and must not block."""
         self._handlers[message_class.__name__] = (message_class, handler)
 

@@ -1,7 +1,5 @@
 """What the node that receives an experiment does with it: find its targets, try it out on them, and submit it."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Helpers with which background loops sleep until something changes or a timeout expires."""
 
-from __future__ import annotations
-
 import asyncio
 import operator
 from collections.abc import Callable

@@ -4,8 +4,6 @@
 or with dry runs, and hands them to `SystemPlan.add_experiments`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from enum import StrEnum

@@ -3,8 +3,6 @@
 Every request is tried before it is written down. That reveals a missing login, and yields the request's latency limit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -4,8 +4,6 @@ Traffic shows that a worker has resumed, but not that it has lost no job. The au
 their results after the faults.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common.errors import UsageError

@@ -1,7 +1,5 @@
 """A minimal browser with cookies and HTTP redirects, with which `raftchaos init` examines an application."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 What is untested is what `raftchaos init --all` would add now: both ask `find_omission` and `find_dependencies`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ forgery (CSRF). Repeating it needs what load testing tools call *correlation*: a
 and captures the current values, and the second request submits them.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

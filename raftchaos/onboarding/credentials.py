@@ -4,8 +4,6 @@ Each credential is replaced by a reference, `{valueFrom: NAME}`, and stored as a
 that sends the requests.
 """
 
-from __future__ import annotations
-
 import base64
 import itertools
 import re

@@ -4,8 +4,6 @@ An event is a column of the table of `raftchaos run`. Its *builder* returns the 
 to the event, or None if the event does not apply to the dependency. `service_experiments` adds the rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Keeps those of a service's experiments that the cluster would accept, which a dry run of each shows."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """The experiment that `raftchaos init` writes for each dependency of a scan, and the criteria of a healthy response."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from msgspec import ValidationError, convert

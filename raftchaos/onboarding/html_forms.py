@@ -1,7 +1,5 @@
 """Extraction of forms from HTML, as far as a login needs them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from html.parser import HTMLParser
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The requests that `init` sends: those that the user has named, and those of a login."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Finding the address at which one instance of a service answers the application's requests without a load balancer."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Final

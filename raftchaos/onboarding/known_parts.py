@@ -3,8 +3,6 @@
 The list tells what is new from what the user has deleted in order to exclude it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """Says which events a plan leaves out for each dependency, and why. `dependency_events` builds the others."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from raftchaos.faults.spec.traffic_access import Consent

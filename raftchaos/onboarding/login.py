@@ -4,8 +4,6 @@ A login either sets a session cookie or returns a token. Probes keep cookies by 
 finds where the response carries it, and which header the application accepts it in.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

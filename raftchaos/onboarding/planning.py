@@ -1,7 +1,5 @@
 """Makes the plan for one running service from a service map and the user's options. It does no I/O."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ The first line of an experiment for a running service, its *signature*, says tha
 service.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence

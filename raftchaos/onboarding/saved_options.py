@@ -3,8 +3,6 @@
 They are kept beside the service's folder `experiments`, by the service's name, since several may share that folder.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, Self

@@ -1,21 +1,19 @@
 """The service that a new user wants to test: parsing its address, and checking how it responds."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.address import parse_address
 from raftchaos.measurements.probe_failure_text import describe_failure
 from raftchaos.probes.catalog.base import is_url
-
-if TYPE_CHECKING:
-    from raftchaos.probes.spec.resolved import ResolvedProbe
+lazy from raftchaos.probes.access.interface import ProbePolicy
+lazy from raftchaos.probes.runtime.runner import create_prober, run_probe_once
+lazy from raftchaos.probes.spec.resolved import ResolvedProbe
 
 
 class Service(NamedTuple):
@@ -57,9 +55,6 @@ async def check_readiness(probes: Iterable[ResolvedProbe], secret_dir: Path) -> 
 
 async def _check_probe(probe: ResolvedProbe, secret_dir: Path) -> str | None:
     """Run a probe as a peer would, including its login. Return why it failed, or None if it passed."""
-    from raftchaos.probes.access.interface import ProbePolicy
-    from raftchaos.probes.runtime.runner import create_prober, run_probe_once
-
     prober = create_prober(probe, ProbePolicy(secret_dir=secret_dir))
     try:
         failure = (await run_probe_once(probe.name, probe, prober)).failure

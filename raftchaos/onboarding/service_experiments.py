@@ -10,8 +10,6 @@ clients leave early, and an instance to which a load balancer no longer sends re
 requested from the instance itself if it answers on loopback.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple

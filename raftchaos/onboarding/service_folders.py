@@ -1,7 +1,5 @@
 """The folder that `raftchaos init --all` writes: what its subfolders and its list say about each service."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from pathlib import Path
 

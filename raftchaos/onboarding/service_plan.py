@@ -1,7 +1,5 @@
 """The facts about a running service and its dependencies that `init --service` has from discovery and the user."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ It has no baseline, because the service is known to be unhealthy. Its step lasts
 that listen as the old ones did, and then its pages must work. The next cell's own baseline looks for anything else.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

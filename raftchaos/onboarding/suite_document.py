@@ -1,7 +1,5 @@
 """The ChaosSuite of a folder: the file `suite.yaml`, and the document with its experiments that the cluster gets."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ Their faults would test no user's code, and could cut off the people and tools t
 known only by their names, so `init` lists what it leaves out, and `init --service` accepts any of them.
 """
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 from typing import Final
 

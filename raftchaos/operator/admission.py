@@ -6,8 +6,6 @@ schema. Users therefore see all problems at once, with the same messages as from
 The *applied-by annotation* is a signed record of the user who last changed a resource's spec.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ Ordinary requests run the blocking client `raftchaos.common.network.kubernetes` 
 loop instead, because they must be cancelable.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncGenerator

@@ -8,8 +8,6 @@ only Kubernetes administrators can read it.
 `ExperimentAuthorizer` asks the API server whether the recorded user may affect the experiment's pods and nodes.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

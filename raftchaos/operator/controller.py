@@ -8,8 +8,6 @@ If an action fails, the resource stays unchanged, so a later pass chooses the sa
 all its state from the resources, so it is safe to kill the operator at any moment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

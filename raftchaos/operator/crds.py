@@ -1,7 +1,5 @@
 """The CustomResourceDefinitions of ChaosOrchestration, ChaosScenario and ChaosSuite, generated from their models."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Converts Kubernetes resources into the documents that `raftchaos run` accepts, and fetches their scenarios."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """An informer: a local cache of the resources of one kind, kept current by listing and watching them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import aclosing

@@ -4,8 +4,6 @@ Only the leader reconciles resources. Having two leaders at once does no harm; t
 If the Lease does not exist or access to it is forbidden, every replica acts as a leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Deduplicates the log messages of errors that recur in a retry loop."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Container
 

@@ -1,7 +1,5 @@
 """The entry point of the Kubernetes operator: connects its components and runs them until a signal arrives."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import signal

@@ -1,9 +1,7 @@
 """The operator's Prometheus metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from prometheus_client import CollectorRegistry, Counter, Histogram, disable_created_metrics, generate_latest
 from prometheus_client.core import GaugeMetricFamily
@@ -16,8 +14,6 @@ from raftchaos.operator.reconcile import ExperimentResource
 
 _PREFIX: Final = "raftchaos_operator_"
 _METRICS_BY_NAME: Final = {metric.name: metric for metric in METRICS}
-
-M = TypeVar("M", Counter, Histogram)
 
 
 class OperatorMetrics:
@@ -61,7 +57,7 @@ class OperatorMetrics:
         """Return all metrics in the Prometheus text format."""
         return generate_latest(self._registry)
 
-    def _create_metric(self, metric_class: type[M], name: str, **options: Any) -> M:
+    def _create_metric[M: (Counter, Histogram)](self, metric_class: type[M], name: str, **options: Any) -> M:
         metric = _METRICS_BY_NAME[_PREFIX + name]
         return metric_class(metric.name, metric.description, list(metric.labels), registry=self._registry, **options)
 

@@ -3,8 +3,6 @@
 One lists objectives. The other names a Prometheus, in which the exhaustible resources are discovered.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

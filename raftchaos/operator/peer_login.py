@@ -1,7 +1,5 @@
 """The credentials with which an operator in a pod calls the peers: those of its service account."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The operator's policy, which limits every experiment in Kubernetes, and warnings about risky experiments."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The choice is level-triggered: it depends only on the resource's current state a
 caused that state. "The cluster" means the raftchaos peers, which run the resource as a single task or a schedule.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 from enum import Enum, auto

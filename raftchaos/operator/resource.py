@@ -1,7 +1,5 @@
 """The parts that all custom resources of raftchaos have in common."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, ClassVar
 

@@ -3,8 +3,6 @@
 "The cluster" means the raftchaos peers, which store each schedule and start its tasks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final

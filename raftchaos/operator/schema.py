@@ -1,7 +1,5 @@
 """Converts a JSON Schema to the structural schema that a Kubernetes CustomResourceDefinition requires."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ It serves health checks and metrics without authentication. It also serves the a
 Kubernetes API server may call.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import AsyncGenerator, Callable

@@ -3,8 +3,6 @@
 The docstrings and field descriptions of `Condition` and `ResourceStatus` appear in the CustomResourceDefinition.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Annotated, Any, Final, Literal

@@ -4,8 +4,6 @@
 its current spec is accepted, so a refused change also removes the earlier suite.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ It has counts but no names of services, because its readers may have no access t
 field descriptions of the models appear in the CustomResourceDefinition.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from raftchaos.client.messages.suites import SuiteRunRow, SuiteScheduleView, SuiteView

@@ -5,8 +5,6 @@ processes (`ValidatorPool`), which are killed if they exceed a time limit. Each 
 only one document parsed at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 

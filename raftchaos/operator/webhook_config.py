@@ -8,8 +8,6 @@ because raftchaos clients would then trust the operator as if it were a peer.
 The operator authenticates the API server by the key, a secret in the webhook's URL path.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac

@@ -3,8 +3,6 @@
 The cluster state records each peer as a node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ Lease renewals are forwarded to the proxy process, which enforces the lease's ex
 Toxics are the faults of the toxiproxy-compatible API.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Coroutine
 from typing import Any, Final

@@ -3,8 +3,6 @@
 `raftchaos.peer.start` has already locked the data directory and started the reaper.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

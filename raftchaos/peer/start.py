@@ -4,8 +4,6 @@ The reaper starts before the rest of the peer's modules are imported, because im
 machine, and leftover faults should not stay active that long.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import importlib
@@ -30,6 +28,12 @@ from raftchaos.node.data_directory import DataDirectory
 from raftchaos.node.joining.handover import Handover, send_handover
 from raftchaos.peer.conversion.leftover_faults import revert_leftover_faults
 from raftchaos.peer.lifecycle.stop_signals import HangupAction, StopSignals, hangup_action
+lazy from raftchaos.common.system.clock import SystemClock
+lazy from raftchaos.faults.plugins import packages
+lazy from raftchaos.peer.event_loop import run
+lazy from raftchaos.peer.lifecycle.reload import Invocation, collect_inherited_children
+lazy from raftchaos.peer.lifecycle.reload_check import check_settings
+lazy from raftchaos.peer.recovery.earlier_release import convert_at_start
 
 JOIN_TOKEN_VARIABLE: Final = "RAFTCHAOS_JOIN_TOKEN"
 LOGGER = logging.getLogger(__name__)
@@ -109,9 +113,7 @@ def _run_peer(
             # Imports create only long-lived objects, so garbage collection would gain little. Pausing it saves a
             # seventh of the import time.
             gc.disable()
-            from raftchaos.peer.event_loop import run
-            from raftchaos.peer.lifecycle.reload import Invocation, collect_inherited_children
-
+            importlib.import_module("raftchaos.peer.event_loop")
             gc.enable()
             collect_inherited_children()
             invocation = Invocation.of_this_process(original_environment, config_file) if usage_lock is None else None
@@ -139,9 +141,6 @@ def _run_peer(
 def _convert_directory(settings: PeerSettings, token_text: str) -> None:
     """Convert the directory of a release before 0.4.0. Its faults are reverted first, even if that then fails."""
     revert_leftover_faults(settings.data_dir)
-    from raftchaos.common.system.clock import SystemClock
-    from raftchaos.peer.recovery.earlier_release import convert_at_start
-
     convert_at_start(settings, token_text, SystemClock())
 
 
@@ -153,9 +152,6 @@ def check_reload(settings: PeerSettings, config: Mapping[str, Any] | None, runni
     """
     # A damaged installation or plugin must fail here, while the running peer can still continue.
     importlib.import_module("raftchaos.peer.event_loop")
-    from raftchaos.faults.plugins import packages
-    from raftchaos.peer.lifecycle.reload_check import check_settings
-
     packages.load()
     reservations = check_settings(settings, running_peer)
     send_handover(config, reservations)

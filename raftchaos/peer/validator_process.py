@@ -5,8 +5,6 @@ raftchaos.peer.validator_process`. Even API callers with read-only access can su
 privileges: they can only compute and respond.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import importlib
@@ -64,7 +62,7 @@ _PRELOADED_MODULES: Final = (
     "encodings.idna",
     "encodings.punycode",
 )
-"""The other modules that workers need, including lazily imported ones."""
+"""The other modules that workers need, including those that libraries import on first use."""
 
 
 def main() -> None:

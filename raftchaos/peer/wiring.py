@@ -4,8 +4,6 @@ Here the data plane groups the proxies, the fault executor and the reaper. Toxic
 toxiproxy-compatible API.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -9,8 +9,6 @@ has. The child process and its helpers exit when the main process dies or closes
 The sandbox needs Linux. On other systems there are no helpers, and the child process does their work itself.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

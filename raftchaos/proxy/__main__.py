@@ -7,8 +7,6 @@ If `--reaper-command` and `--reaper-lock` are given, the data plane starts a rea
 reaper is running.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -4,8 +4,6 @@ Commands name a direction rather than a socket. UPSTREAM leads from the client t
 service to the client. Each direction has a *source* socket that is read and a *destination* socket that is written.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Final
 

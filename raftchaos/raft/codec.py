@@ -4,8 +4,6 @@ By default, the Raft library PySyncObj uses pickle, which lets the sender of a m
 module is installed in place of the library's `pickle` module, so it provides `dumps` and `loads`.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgpack

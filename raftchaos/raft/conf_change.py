@@ -3,8 +3,6 @@
 Timeouts are in seconds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """The settings of a replica: one peer's copy of the Raft log."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace

@@ -3,8 +3,6 @@
 The driver runs one tick for each batch of events, and one for each timeout.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -5,8 +5,6 @@ three kinds. The library does not record observers, so raftchaos defines a fourt
 library replicates entries of the fourth kind but otherwise ignores them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """The message and the remedy for a request that found no quorum."""
 
-from __future__ import annotations
-
 from raftchaos.common import limits
 from raftchaos.common.errors import NoQuorum
 from raftchaos.common.hints import Hint, RunCommand

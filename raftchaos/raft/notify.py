@@ -1,7 +1,5 @@
 """The two ways in which other code learns of a Raft replica's progress: callbacks, and waiting for a condition."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable

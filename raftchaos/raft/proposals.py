@@ -8,8 +8,6 @@ The Raft library PySyncObj has its own result callbacks, but they are unreliable
 breaks, and their IDs are reused after a restart.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -9,8 +9,6 @@ that no others are used. The adapter overrides none of the methods of `SyncObj`,
 formats of messages and entries. The library's version is therefore pinned.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable

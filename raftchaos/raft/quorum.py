@@ -1,7 +1,5 @@
 """The quorum of a cluster, which both the API and the interface of the replicated log report."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.api_body import ApiObject
 
 

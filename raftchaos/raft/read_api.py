@@ -4,8 +4,6 @@ The *read index* is the log index that a peer must have applied before its state
 follower asks its leader for this index.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Any

@@ -5,8 +5,6 @@
 *Application messages* are messages that other packages send over the Raft connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

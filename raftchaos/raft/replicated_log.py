@@ -4,8 +4,6 @@ Other components depend on these rather than on PySyncObj. `tests/support/fakes`
 `ReplicatedLog`, which passes the same conformance suite as the real implementation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, NamedTuple, Protocol
 

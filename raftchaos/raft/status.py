@@ -3,8 +3,6 @@
 Each peer runs one `RaftNode`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from raftchaos.raft.protocol.node import RaftNode

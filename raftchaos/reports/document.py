@@ -4,8 +4,6 @@ Every string is plain text, which the writers escape. They omit a block without 
 and a section that has only such blocks. A `css_class` names a rule of `page.css`, and has no effect on Markdown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Every function returns full sentences. `names` stands for the dependencies that had the fault, such as "redis".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

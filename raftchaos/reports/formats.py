@@ -1,7 +1,5 @@
 """The formats of reports, and the names of their files."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 The page loads nothing from any host. Its Content Security Policy allows only its own inline style sheet and script.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections.abc import Sequence

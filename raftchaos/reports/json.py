@@ -1,7 +1,5 @@
 """Write the data of a report as JSON."""
 
-from __future__ import annotations
-
 import msgspec
 
 

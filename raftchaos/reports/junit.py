@@ -1,7 +1,5 @@
 """Test suites, and their form as JUnit XML for the test pages of GitLab, Jenkins and other CI servers."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Write a document as GitHub Flavored Markdown, for the summary of a CI job, a pull request or a terminal."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final, assert_never

@@ -1,7 +1,5 @@
 """A minimal builder for HTML and SVG that escapes all text by default, in the manner of MarkupSafe."""
 
-from __future__ import annotations
-
 from html import escape
 
 

@@ -1,7 +1,5 @@
 """Numbers, durations and times as reports and the command line show them."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Select the writer of a format."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from raftchaos.reports.document import Document

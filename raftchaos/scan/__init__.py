@@ -47,20 +47,17 @@ Start reading at `engine.loop`, and at `checks.wrong_status`. `DESIGN.md` gives 
 The names in `__all__` are public: `Scan` runs a scan, and the others serve to write a check.
 """
 
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
-    from raftchaos.scan.history.requests import History
-    from raftchaos.scan.inputs.declared_requests import parse_url_options
-    from raftchaos.scan.inputs.plan import ScanPlan
-    from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
-    from raftchaos.scan.model.harms import Severity
-    from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
-    from raftchaos.scan.planning import faults
-    from raftchaos.scan.planning.knowledge import Knowledge
-    from raftchaos.scan.results.scan_result import Dependency, Description, Finding
-    from raftchaos.scan.workflow.scan import Scan
+lazy from raftchaos.scan.checks.framework.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
+lazy from raftchaos.scan.history.requests import History
+lazy from raftchaos.scan.inputs.declared_requests import parse_url_options
+lazy from raftchaos.scan.inputs.plan import ScanPlan
+lazy from raftchaos.scan.model.cases import GapKind, NotApplicable, NotTested
+lazy from raftchaos.scan.model.harms import Severity
+lazy from raftchaos.scan.model.profiles import DistinctCall, RequestProfile
+lazy from raftchaos.scan.planning import faults
+lazy from raftchaos.scan.planning.knowledge import Knowledge
+lazy from raftchaos.scan.results.scan_result import Dependency, Description, Finding
+lazy from raftchaos.scan.workflow.scan import Scan
 
 __all__ = [
     "Check",
@@ -85,34 +82,3 @@ __all__ = [
     "faults",
     "parse_url_options",
 ]
-
-_LAZY_IMPORTS = {
-    "Check": "raftchaos.scan.checks.framework.check",
-    "Dependency": "raftchaos.scan.results.scan_result",
-    "Description": "raftchaos.scan.results.scan_result",
-    "DistinctCall": "raftchaos.scan.model.profiles",
-    "Evidence": "raftchaos.scan.checks.framework.check",
-    "Finding": "raftchaos.scan.results.scan_result",
-    "GapKind": "raftchaos.scan.model.cases",
-    "History": "raftchaos.scan.history.requests",
-    "JobCheck": "raftchaos.scan.checks.framework.check",
-    "Judgment": "raftchaos.scan.checks.framework.check",
-    "Knowledge": "raftchaos.scan.planning.knowledge",
-    "NotApplicable": "raftchaos.scan.model.cases",
-    "NotTested": "raftchaos.scan.model.cases",
-    "Plan": "raftchaos.scan.checks.framework.check",
-    "RequestProfile": "raftchaos.scan.model.profiles",
-    "Scan": "raftchaos.scan.workflow.scan",
-    "ScanPlan": "raftchaos.scan.inputs.plan",
-    "Severity": "raftchaos.scan.model.harms",
-    "Weakness": "raftchaos.scan.checks.framework.check",
-    "faults": "raftchaos.scan.planning",
-    "parse_url_options": "raftchaos.scan.inputs.declared_requests",
-}
-
-
-def __getattr__(name: str) -> Any:
-    """Import a public name on first use, so that a check does not load the code that performs I/O."""
-    if name in _LAZY_IMPORTS:
-        return getattr(__import__(_LAZY_IMPORTS[name], fromlist=[name]), name)
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

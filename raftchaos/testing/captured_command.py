@@ -3,8 +3,6 @@
 The capture runs on an event loop in its own thread, so that the program can connect while the test is busy.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterable, Iterator, Sequence

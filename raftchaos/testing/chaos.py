@@ -3,8 +3,6 @@
 All methods can be called from synchronous and asynchronous tests alike. They block.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

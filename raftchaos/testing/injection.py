@@ -5,8 +5,6 @@ single step. An execution of that step is called a run. The task is submitted wh
 cancelled when the block ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os
@@ -17,7 +15,7 @@ from collections.abc import Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ContextDecorator, closing, contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
@@ -36,10 +34,7 @@ from raftchaos.proxy.results.coverage import Coverage
 from raftchaos.proxy.results.coverage_text import describe_misses
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 from raftchaos.testing.shared_peer import NODE_NAME, Member
-
-if TYPE_CHECKING:
-    from raftchaos.verdicts.results.tasks import TaskView
-
+lazy from raftchaos.verdicts.results.tasks import TaskView
 
 _MAX_FAULT_SECONDS: Final = 3600.0
 """The time after which a fault ends even if its test hangs."""

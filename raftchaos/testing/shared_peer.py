@@ -3,8 +3,6 @@
 The first process that needs the peer starts it, and writes its address to a folder that all processes of the run share.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The description of an application, and the Application document that raftchaos gets."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

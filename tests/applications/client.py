@@ -3,8 +3,6 @@
 This module imports only the standard library, so that no defect of raftchaos or its libraries can also affect it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import http.cookies

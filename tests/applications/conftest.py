@@ -1,7 +1,5 @@
 """Fixtures of the tests that run installed applications and libraries."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The servers that the applications depend on. Each application gets its own."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A minimal Django project on PostgreSQL, for the applications that are only a Django app."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 

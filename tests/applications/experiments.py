@@ -3,8 +3,6 @@
 No document says what a good response looks like. raftchaos has to learn that from the responses before the fault.
 """
 
-from __future__ import annotations
-
 import enum
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """The faults that the experiments inject into a dependency."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

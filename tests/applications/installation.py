@@ -3,8 +3,6 @@
 Each installation has its own folder, whose name contains a hash of its pins. Changing a pin therefore installs anew.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

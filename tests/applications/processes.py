@@ -1,7 +1,5 @@
 """The processes of the suite: how they start, how the suite waits for them, and how all of them end."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """Start one application with its dependencies and its peer, and run its experiments one after another."""
 
-from __future__ import annotations
-
 import collections
 import concurrent.futures
 import contextlib

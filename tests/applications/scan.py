@@ -1,7 +1,5 @@
 """Scan a real application, which `raftchaos scan` starts and which has the true addresses of its servers."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """A stand-in for the part of Stripe's API that dj-stripe reads for a product's webhooks. Its argument is a port."""
 
-from __future__ import annotations
-
 import json
 import sys
 from http import HTTPStatus

@@ -4,8 +4,6 @@ Most findings have no independent truth, so a person must confirm them. `-rP` sh
 are kept in `build/applications`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

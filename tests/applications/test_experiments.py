@@ -4,8 +4,6 @@ The experiments of an application share its servers, so run them with `-n 6 --di
 are kept in `build/applications`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -8,8 +8,6 @@ No setting saves the job that Celery has just taken from Redis, but not yet stor
 moment by chance, so Redis' append-only file must show that this was the fate of each job that tuned Celery has lost.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -4,8 +4,6 @@ A sample with library advice is repaired by pasting in the code that the report 
 source locations: a comment `calls:` in a sample names the calls that its line makes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum

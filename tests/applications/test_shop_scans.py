@@ -1,7 +1,5 @@
 """Acceptance tests of `raftchaos scan`: it reports the planted weaknesses of the sample shops, and nothing else."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Scans of django-wiki on SQLite. A transaction turns its races into errors, unless that is immediate."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import sqlite3

@@ -11,8 +11,6 @@ The client and raftchaos send different requests, so they can disagree about an 
 Such a truth is *borderline*: it has more than one acceptable verdict, and is counted separately.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """These tests need a Docker engine to themselves. `python -m tests.support.docker` provides one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

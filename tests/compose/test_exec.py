@@ -1,7 +1,5 @@
 """Tests of what a service sees under `raftchaos exec --compose`."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """Tests of a program on the host whose dependencies run in containers."""
 
-from __future__ import annotations
-
 import sys
 
 from raftchaos.common.subprocesses.ports import free_port

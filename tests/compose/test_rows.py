@@ -1,7 +1,5 @@
 """A scan reads the rows of a database that publishes no port, with the password in the settings of the service."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

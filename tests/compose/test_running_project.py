@@ -1,7 +1,5 @@
 """Tests of a Compose project that is already running, with the release image and the peer of deploy/compose."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that the user's project survives whatever happens to a scan."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

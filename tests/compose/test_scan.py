@@ -1,7 +1,5 @@
 """Tests of `raftchaos scan --compose` and `raftchaos init --compose`."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """A scan names the SQLite databases that a Compose service writes."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the data in the user's volumes is never removed."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

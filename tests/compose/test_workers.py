@@ -1,7 +1,5 @@
 """Tests of a scan with further Compose services as its workers."""
 
-from __future__ import annotations
-
 import json
 import shutil
 

@@ -10,8 +10,6 @@ unreleased. The modules in `writers` describe the files.
     logs/VERSION.msgpack.xz    logs from the unit tests, with this release's snapshots of them
 """
 
-from __future__ import annotations
-
 import lzma
 import shutil
 import sys

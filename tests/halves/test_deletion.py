@@ -1,7 +1,5 @@
 """Deletes a half of raftchaos, or both, in a copy of the checkout, and runs the unit tests of what remains."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The mechanisms that protect the guarantees, each with a mutation and the tests that catch it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -4,8 +4,6 @@ A second process imports and collects the tests once, and notes which rules each
 forks, and runs only the tests that the mutant can affect, until the first one fails.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import os

@@ -12,8 +12,6 @@ mutant schemata (Untch, Offutt and Harrold, 1993). mutmut uses it too, but chang
 within functions, where few of the words are.
 """
 
-from __future__ import annotations
-
 import ast
 import functools
 import re

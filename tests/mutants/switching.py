@@ -1,7 +1,5 @@
 """Locate a mechanism in the source by the names that it mentions, and replace it."""
 
-from __future__ import annotations
-
 import ast
 
 from tests.mutants.catalogue import Mutant

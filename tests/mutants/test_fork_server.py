@@ -1,7 +1,5 @@
 """Tests that a mutant counts as caught only if it is the reason why a test fails."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ A mutant is *caught* if its tests fail with it and pass without it. A mechanism 
 untested.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import subprocess

@@ -4,8 +4,6 @@
 history of a service that needs the rule, and judge it with the check. If no real service needs it, delete the rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest

@@ -3,8 +3,6 @@
 It prints a JSON object with the outcome of each case. It can import only raftchaos and the tests' own modules.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

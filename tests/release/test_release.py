@@ -1,7 +1,5 @@
 """Tests that the artifacts that `make dist` puts into `dist` work without the source tree."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests the documented upgrade of three peers from one wheel to another, under steady traffic."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import time

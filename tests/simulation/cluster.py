@@ -1,7 +1,5 @@
 """A simulated cluster: its machines, their network, the folder that holds their disks, and the checks."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The options of the simulation's tests."""
 
-from __future__ import annotations
-
 import pytest
 
 

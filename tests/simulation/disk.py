@@ -4,8 +4,6 @@ An unsynced rename may or may not survive. The data beyond a file's synced lengt
 at all.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

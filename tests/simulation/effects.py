@@ -1,11 +1,9 @@
 """Simulated faults and their effects, which are the ground truth for the checks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 from msgspec import convert
 
@@ -17,9 +15,7 @@ from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.proxy.catalog import REDIRECT
-
-if TYPE_CHECKING:
-    from tests.simulation.machine import Machine
+lazy from tests.simulation.machine import Machine
 
 BURN = "burn"
 """A fault outside the proxies. It stays active until the main process or the reaper reverts it."""

@@ -1,7 +1,5 @@
 """A simulated cluster for scenarios that a test drives step by step."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftchaos.cluster.state.cluster_state import ClusterState

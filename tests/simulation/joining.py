@@ -1,10 +1,8 @@
 """Simulated join requests. The product's `raftchaos.node.joining.join` handles the responses."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from raftchaos.client.messages.autopilot import RejoinBody
 from raftchaos.client.messages.cluster import JoinBody
@@ -12,10 +10,8 @@ from raftchaos.cluster.state.autopilot import RejoinOutcome
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError, Unreachable
 from raftchaos.node.data_directory import StoredIdentity
-
-if TYPE_CHECKING:
-    from tests.simulation.machine import Machine
-    from tests.simulation.peer import PeerProcess
+lazy from tests.simulation.machine import Machine
+lazy from tests.simulation.peer import PeerProcess
 
 POLL_INTERVAL_SECONDS = 0.05
 CONNECT_TIMEOUT_SECONDS = 1.0

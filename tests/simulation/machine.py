@@ -1,13 +1,10 @@
 """A simulated machine: its clocks, its folder, its three processes, and its active faults."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from raftchaos._version import VERSION
 from raftchaos.common.errors import HostEnvironmentError
@@ -18,9 +15,7 @@ from tests.simulation.peer import PeerProcess
 from tests.simulation.proxy_process import ProxyProcess
 from tests.simulation.reaper_process import ReaperProcess
 from tests.simulation.world import World
-
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
+lazy from tests.simulation.cluster import Cluster
 
 WALL_CLOCK_START = 1_700_000_000.0
 

@@ -1,7 +1,5 @@
 """The nemesis (Jepsen's term): random partitions, delays, kills, freezes, clock jumps and failing reverts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import pairwise, permutations
 

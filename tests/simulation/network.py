@@ -4,18 +4,14 @@ As with TCP, undeliverable data waits and is retransmitted, and neither side is 
 ends when a process closes it or dies. The other side notices once the path is open.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from tests.simulation.world import World
-
-if TYPE_CHECKING:
-    from tests.simulation.process_loop import ProcessLoop
+lazy from tests.simulation.process_loop import ProcessLoop
 
 KERNEL_BUFFER = 256 * 1024  # Bytes that writes can buffer while the other side receives nothing.
 BYTES_PER_SECOND = 100e6

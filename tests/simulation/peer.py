@@ -4,13 +4,11 @@ It mirrors `raftchaos.peer.wiring`. Consensus with its transport and files, the 
 executor with its undo journal are real. The data plane, the reaper process and the clocks are simulated.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from dataclasses import fields
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
@@ -57,9 +55,7 @@ from tests.simulation.proxy_process import PROXIES, ProxyLink
 from tests.simulation.reaper_process import ReaperLink
 from tests.simulation.service import Prober
 from tests.simulation.suites import SimulatedSurroundings, simulated_restart
-
-if TYPE_CHECKING:
-    from tests.simulation.machine import Machine
+lazy from tests.simulation.machine import Machine
 
 CLUSTER = "simulated"
 STOPPED = "it was stopped"

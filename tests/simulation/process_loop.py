@@ -8,8 +8,6 @@ loop.
 # mypy: disable-error-code="override"
 # The types of asyncio's own loop need more generics than this one has uses for.
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
@@ -18,12 +16,10 @@ import math
 import random
 from collections import deque
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from tests.simulation.world import World
-
-if TYPE_CHECKING:
-    from tests.simulation.network import Network
+lazy from tests.simulation.network import Network
 
 TURN = 0.00002  # seconds that one turn of a loop takes
 # Iterations of asyncio that share one turn, because the cost of a simulation is its number of events.

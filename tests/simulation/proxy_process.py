@@ -3,11 +3,9 @@
 The data plane outlives the main process, and may die or hang.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftchaos.common import limits
 from raftchaos.common.errors import ProxyUnavailable
@@ -17,9 +15,7 @@ from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from tests.simulation.process_loop import poll_until
 from tests.support.fakes.fake_data_plane import FakeDataPlane
-
-if TYPE_CHECKING:
-    from tests.simulation.machine import Machine
+lazy from tests.simulation.machine import Machine
 
 PROXIES = ("api", "db")
 

@@ -1,12 +1,10 @@
 """The simulated reaper, which runs the product's logic, and the main process's link to it."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.system.clock import Backoff
@@ -15,12 +13,8 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.main import REAPER_LOCK_TIMEOUT, RETRY_BACKOFF_SECONDS, Reaper, ReaperJournal
 from tests.simulation.process_loop import poll_until
 from tests.simulation.seams import use_clock
-
-if TYPE_CHECKING:
-    from tests.simulation.machine import Machine
-    from tests.simulation.peer import PeerProcess
-
-T = TypeVar("T")
+lazy from tests.simulation.machine import Machine
+lazy from tests.simulation.peer import PeerProcess
 
 LOCK_POLL = 0.01
 UNDO_POLL = 0.02
@@ -49,7 +43,7 @@ class WatchedMain:
 class InlineExecutor(Executor):
     """An executor that runs its work synchronously."""
 
-    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+    def submit[T](self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         future: Future[T] = Future()
         try:
             future.set_result(fn(*args, **kwargs))

@@ -27,8 +27,6 @@ their current output.
 `leader` and `follower` stand for the present leader and for its first follower by name.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

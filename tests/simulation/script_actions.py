@@ -1,7 +1,5 @@
 """The commands of a transcript that act on the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, cast

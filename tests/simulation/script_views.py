@@ -1,7 +1,5 @@
 """The queries of a transcript, which read the newest state of any peer and the actual faults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from raftchaos.cluster.state.cluster_state import ClusterState

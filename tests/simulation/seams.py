@@ -3,8 +3,6 @@
 The product has no switch for simulations, so module attributes are replaced and restored afterwards.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import types

@@ -1,7 +1,5 @@
 """The run of one seed: random failures under a workload, then a recovery in which the cluster must converge."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raftchaos.cluster.state.cluster_state import ClusterState

@@ -1,7 +1,5 @@
 """The entry point with which tests and their worker processes run a seed."""
 
-from __future__ import annotations
-
 import gc
 import logging
 from collections.abc import Callable

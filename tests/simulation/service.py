@@ -1,17 +1,13 @@
 """The simulated service under test, whose health the simulation sets and the nodes probe."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.probe_results import FAILURE_BY_OUTCOME
-
-if TYPE_CHECKING:
-    from tests.simulation.peer import PeerProcess
-    from tests.simulation.world import World
+lazy from tests.simulation.peer import PeerProcess
+lazy from tests.simulation.world import World
 
 Outcome = Literal["ok", "bad", "unknown"]
 PROBE_INTERVAL_SECONDS = 0.5

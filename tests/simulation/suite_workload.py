@@ -1,7 +1,5 @@
 """Simulated users of suites, who submit, schedule, attend, abandon, resume and cancel runs beside the other users."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftchaos.cluster.state.suite_runs import WINDOW_MARGIN_MS, SuiteRunOptions

@@ -1,10 +1,8 @@
 """What the leader learns about the cells and the nodes of a simulated suite."""
 
-from __future__ import annotations
-
 import zlib
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -17,9 +15,7 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import ResolvedSuite
 from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
-
-if TYPE_CHECKING:
-    from tests.simulation.machine import Machine
+lazy from tests.simulation.machine import Machine
 
 RESTART = "restart"
 """The name of the experiment that restarts a service."""

@@ -1,7 +1,5 @@
 """The autopilot in simulated clusters: one scenario for each of its duties, under all checks of the simulation."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -4,8 +4,6 @@ A move is simulated as a clone whose original never starts again, since that is 
 of the log reports a second majority, as two leaders in a term or as two entries committed at one index.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

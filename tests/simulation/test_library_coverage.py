@@ -1,7 +1,5 @@
 """PySyncObj does the work of Raft: simulated clusters run most of its `syncobj.py`."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Test a new peer that reuses the name of a removed one and receives the log in many messages."""
 
-from __future__ import annotations
-
 from raftchaos.cluster.state_machine.commands import SubmitTask, encode
 from tests.simulation.cluster import Cluster
 from tests.simulation.script_actions import Actions

@@ -1,7 +1,5 @@
 """Test a cluster with two releases: a command waits until every peer runs a release that knows it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The change of pace in simulated clusters, under all checks of the simulation."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -5,8 +5,6 @@ and `--seeds 17 -s` prints all of it. `-k turnover` selects the seeds in which h
 `-k resting` those in which failures hit a resting cluster, and `-k suites` those in which users run suites.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 from collections import Counter
 from collections.abc import Callable, Iterator

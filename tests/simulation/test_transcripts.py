@@ -1,7 +1,5 @@
 """Test that every transcript in `testdata` reproduces its output. `--rewrite` updates the files."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Hosts that come and go at random: they join, stop, reload, vanish, return, and are rebuilt under their names."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Callable

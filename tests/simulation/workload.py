@@ -3,8 +3,6 @@
 The responses go to `HistoryCheck`. This module checks nothing itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 

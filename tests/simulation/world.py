@@ -4,8 +4,6 @@ This module knows nothing of peers. A violation is recorded rather than raised, 
 the code under test. The simulation then stops before the next event.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 import struct

@@ -1,7 +1,5 @@
 """The terminal of a user who scans `account_service`."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shlex

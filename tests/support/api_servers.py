@@ -1,7 +1,5 @@
 """The real API server on top of fake peers that share one log."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

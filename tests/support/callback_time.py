@@ -1,7 +1,5 @@
 """Measures how long a piece of work keeps the event loop from running anything else."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import time

@@ -1,7 +1,5 @@
 """Builders for the rows that a run has changed, and for the trials that have them."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Copies of the checkout, in which a test may change raftchaos itself."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

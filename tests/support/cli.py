@@ -1,7 +1,5 @@
 """Types and documents that the tests of the command line share."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 

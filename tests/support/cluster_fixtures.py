@@ -1,7 +1,5 @@
 """The fixtures that every unit test needs as soon as it uses the cluster's half of raftchaos."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs `raftchaos console`, and uses its pages, for the tests of the web console."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Builders of steps, tasks and runs for tests of the replicated state machine."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.cluster.state_machine import commands as c

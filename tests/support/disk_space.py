@@ -1,7 +1,5 @@
 """Small real disks for tests, and the measurement of free disk space."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

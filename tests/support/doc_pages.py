@@ -1,7 +1,5 @@
 """Extraction of the commands and code blocks in the documentation, so that tests can run them."""
 
-from __future__ import annotations
-
 import re
 
 from tests.support.paths import REPOSITORY_ROOT

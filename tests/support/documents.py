@@ -1,7 +1,5 @@
 """A minimal experiment document, and a helper that resolves documents."""
 
-from __future__ import annotations
-
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import load_documents, resolve
 

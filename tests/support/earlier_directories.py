@@ -1,7 +1,5 @@
 """Copies of the data directories that earlier releases wrote, and the changes that some tests need in them."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any, Final

@@ -4,8 +4,6 @@ A test counts its attempts and mistakes with the fixture `count_mistakes`. The r
 the selected tests, and its summary names the cases with mistakes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple

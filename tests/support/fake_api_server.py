@@ -1,7 +1,5 @@
 """A stand-in for the API server's access reviews, and for its calls of the admission webhook."""
 
-from __future__ import annotations
-
 import base64
 import json
 from datetime import UTC, datetime

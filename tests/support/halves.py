@@ -3,8 +3,6 @@
 A test that belongs to neither half is *shared*: it tests what both use, or the command line, which knows both.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The content of a scan's proxy process within a test's own process, on a clock that the test chooses."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 

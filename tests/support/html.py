@@ -1,7 +1,5 @@
 """Parsing of HTML and Markdown reports, and input that tests their escaping."""
 
-from __future__ import annotations
-
 from html.parser import HTMLParser
 
 from markdown_it import MarkdownIt

@@ -5,8 +5,6 @@ race with them, and on a busy machine the timeouts win. This clock leaves out th
 for a processor or a disk. It never runs faster than the real one, so a sleep lasts at least as long as it says.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Submission of experiments to a real Kubernetes cluster."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from typing import Any

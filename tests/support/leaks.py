@@ -7,8 +7,6 @@ survives is frozen (`gc.freeze`), so each collection looks only at the objects t
 An object that outlives the test which created it, such as a module-scoped fixture, is frozen too and is not checked.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import warnings

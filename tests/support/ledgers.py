@@ -1,7 +1,5 @@
 """A driver that writes to a store through a write audit and reads the writes back."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

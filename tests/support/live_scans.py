@@ -3,8 +3,6 @@
 A scan's verdicts depend on timeouts, so scans that compete for a core miss weaknesses or run out of time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -6,8 +6,6 @@ An audit hook (PEP 578) refuses the calls of Python's sockets. It cannot see chi
 rights of root, as in CI, the test also runs in a `PrivateNetwork`, which no packet leaves.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools

@@ -1,7 +1,5 @@
 """A pytest plugin with the options that repeat tests, choose their seeds, or load the machine."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -1,7 +1,5 @@
 """Builds the .deb and the .rpm for tests, and keeps them in `build/packages` until their sources change."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Locations in the repository that tests read."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 REPOSITORY_ROOT = Path(__file__).parents[2]

@@ -1,7 +1,5 @@
 """A network namespace whose only way out is a TUN device, from which the packets that were sent can be read."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import fcntl

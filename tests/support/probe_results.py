@@ -1,7 +1,5 @@
 """Probe results for the tests and simulations that do not run real probes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Adds a probe type to the catalog for the duration of a test."""
 
-from __future__ import annotations
-
 import sys
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The recording and alerting rules that the project ships for Prometheus."""
 
-from __future__ import annotations
-
 import yaml
 
 from tests.support.paths import REPOSITORY_ROOT

@@ -1,7 +1,5 @@
 """Running coroutines in the kind of event loop that the proxy process uses."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 

@@ -1,7 +1,5 @@
 """Real database servers, a service's connection through a proxy, and the scan's reader beside it."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence

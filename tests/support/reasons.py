@@ -1,7 +1,5 @@
 """Find reasons in the explanation of a task, so that tests can assert on codes and facts instead of wording."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

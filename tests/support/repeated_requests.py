@@ -1,7 +1,5 @@
 """Builders for the histories of the trials that send a request more than once."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

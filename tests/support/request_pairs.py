@@ -9,8 +9,6 @@ A *send* is a text such as "BEGIN; SELECT ...; UPDATE ...; COMMIT -> 409". Its s
 - `>` precedes the calls that follow the response.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Iterable

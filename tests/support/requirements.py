@@ -1,7 +1,5 @@
 """What tests need from the machine. A test that lacks something is skipped, and `tests/conftest.py` fails it in CI."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -3,8 +3,6 @@
 Both have two instances of `services/container_cart.py` named `cart`, and their Redis, named `cache`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Objectives for tests that run no query."""
 
-from __future__ import annotations
-
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
 
 

@@ -1,7 +1,5 @@
 """Turns weaknesses into findings, as a scan does once it has confirmed them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from raftchaos.scan.checks.framework.check import BaseCheck, CheckErrors, Judgment, Weakness

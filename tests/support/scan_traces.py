@@ -1,7 +1,5 @@
 """Builders for the calls, profiles and observations that the pure core of a scan works with."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 from typing import Any

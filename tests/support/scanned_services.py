@@ -3,8 +3,6 @@
 Everything runs on one event loop in virtual time, so a busy machine cannot make a healthy call time out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence

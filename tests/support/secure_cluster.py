@@ -1,7 +1,5 @@
 """Drivers for tests of real peers with TLS and authentication."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

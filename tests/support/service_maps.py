@@ -1,7 +1,5 @@
 """Service maps and the experiments that `init` writes for them, for tests without a running system."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Builds the records of the `service` probe for services whose behavior a test describes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.probes.results.service_activity import (

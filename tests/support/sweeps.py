@@ -1,7 +1,5 @@
 """Split a sweep over many simulated cases between `make test` and the full tier."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 import pytest

@@ -7,8 +7,6 @@ weakness that the template is about, and "passed" for a sound one. They are read
 test, so both must be string literals. The marker also works in `pytest.param(..., marks=...)`, and may be repeated.
 """
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 from typing import NamedTuple

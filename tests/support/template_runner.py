@@ -1,7 +1,5 @@
 """Runs a template with the commands that a user types, and checks the verdict that the test's marker requires."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import urllib.request

@@ -1,7 +1,5 @@
 """A shell that runs the commands of the documentation as a new user would, but on free ports."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The real server of toxiproxy's API on top of an in-memory data plane."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """An event loop whose time jumps to the next timer, so that long protocols run quickly and repeatably."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import selectors

@@ -1,7 +1,5 @@
 """Helpers that poll for events in other tasks, threads and processes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

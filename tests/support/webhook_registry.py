@@ -1,7 +1,5 @@
 """A fake Kubernetes API that stores the configuration of the operator's admission webhook."""
 
-from __future__ import annotations
-
 import base64
 import re
 

@@ -1,7 +1,5 @@
 """Fixtures of the system tests, and the order in which they start."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Fixtures that all unit tests share."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time

@@ -1,7 +1,5 @@
 """Tests of the parts of the Python quick start that need no peer."""
 
-from __future__ import annotations
-
 import pytest
 
 import raftchaos

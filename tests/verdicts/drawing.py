@@ -1,7 +1,5 @@
 """The generator that turns a seed into a situation."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Any

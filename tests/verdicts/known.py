@@ -3,8 +3,6 @@
 A seed that fails in `test_verdicts.py` prints its situation in this form.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.verdicts.oracle import FAILED, INCONCLUSIVE, OBSERVED, PASSED

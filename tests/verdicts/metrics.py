@@ -1,7 +1,5 @@
 """A simulated Prometheus, which scrapes the service at an interval. This module knows nothing about verdicts."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from random import Random
 from typing import NamedTuple

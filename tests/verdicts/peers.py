@@ -1,11 +1,9 @@
 """A simulated peer, which runs probes and loads and passes their results to the real sample reporter."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from itertools import count
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
@@ -25,9 +23,7 @@ from raftchaos.verdicts.evaluation.samples import HostLoad, SampleAck, SampleBat
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 from tests.verdicts.services import Caller, RequestStream, Response, Service, ServiceState
 from tests.verdicts.situations import LOAD, WRITES
-
-if TYPE_CHECKING:
-    from tests.verdicts.play import Cluster
+lazy from tests.verdicts.play import Cluster
 
 _EMPTY_HEALTH = HealthReading()
 _EMPTY_ANALYSIS = AnalystReport()

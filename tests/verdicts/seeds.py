@@ -1,7 +1,5 @@
 """The evaluation of one seed: its situation is simulated, and the verdict is compared with the oracle's."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raftchaos.common.errors import InvalidDocument

@@ -1,7 +1,5 @@
 """A simulated service under faults, and its clients. This module knows nothing about verdicts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from heapq import heappop, heappush

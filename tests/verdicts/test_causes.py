@@ -1,7 +1,5 @@
 """Tests that a service fails only because of a fault, and that a busy machine is no excuse for anything else."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

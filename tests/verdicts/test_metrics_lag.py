@@ -1,7 +1,5 @@
 """Tests of verdicts from Prometheus, at the usual scrape intervals and windows."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the verdict on errors that are scattered over a short step depends little on chance."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

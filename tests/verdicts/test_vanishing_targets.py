@@ -1,7 +1,5 @@
 """Tests of verdicts on steps whose target disappears."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the regression cases and a range of generated situations get the right verdicts."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.experiments.reasons.observations import ResultsMissing

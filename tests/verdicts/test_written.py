@@ -1,7 +1,5 @@
 """Tests of verdicts for document features that the generated situations do not use."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from itertools import groupby
 from typing import Any

@@ -1,7 +1,5 @@
 """The ground truth of an experiment: what really happened, and what each probe could observe."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple

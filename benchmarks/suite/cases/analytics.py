@@ -1,7 +1,5 @@
 """Analytics without a peer: of a file on the command line, and of recorded events in Python."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from benchmarks.suite.checks import expect, expect_at_least

@@ -1,7 +1,5 @@
 """Commands that need no running peer, and the start and the reload of one."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import time

@@ -1,7 +1,5 @@
 """Writes to a cluster of three voters through its API, beside etcd."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import itertools

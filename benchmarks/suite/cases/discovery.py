@@ -1,7 +1,5 @@
 """Discovery of a service with many connections, beside `ss`, and the experiments that follow from it."""
 
-from __future__ import annotations
-
 import contextlib
 import sys
 from collections.abc import Iterator

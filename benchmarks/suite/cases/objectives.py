@@ -1,7 +1,5 @@
 """Analytics of the series in a real Prometheus, which have a week of history."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterator

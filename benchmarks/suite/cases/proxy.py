@@ -3,8 +3,6 @@
 The service and the load are those of `benchmarks/proxy.py`, which measures far more kinds of traffic.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -1,7 +1,5 @@
 """A resting cluster of three voters and an observer, which Prometheus scrapes, beside one of etcd."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from functools import partial

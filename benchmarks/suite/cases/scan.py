@@ -1,7 +1,5 @@
 """Scans. The client's figures include the scanned service and its flow, which the scan starts."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

@@ -3,8 +3,6 @@
 The size is the number of finished tasks, proxies, schedules, freezes and tokens, and of the steps of one more task.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import operator

@@ -1,7 +1,5 @@
 """Running experiments, and injecting and reverting faults."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

@@ -6,8 +6,6 @@ Each function returns the number of its results, which is printed. It imports on
 would, because the imports are a part of its cost.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json
@@ -19,6 +17,7 @@ import time
 from pathlib import Path
 
 import raftchaos
+lazy from raftchaos.scan import Scan, ScanPlan, parse_url_options
 
 FAILURE_SECONDS = 300
 SEASON_SECONDS = 900
@@ -92,8 +91,6 @@ async def halt(address: str) -> int:
 
 async def scan(file: str) -> int:
     """Scan the `requests` of a JSON file with its `command` and `check`, and count the findings."""
-    from raftchaos.scan import Scan, ScanPlan, parse_url_options
-
     plan = json.loads(await asyncio.to_thread(Path(file).read_text))
     requests = parse_url_options(plan["requests"], headers={})
     scan = Scan(ScanPlan(requests=tuple(requests), command=tuple(plan["command"]), only_checks=(plan["check"],)))

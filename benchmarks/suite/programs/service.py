@@ -6,8 +6,6 @@ It answers each request with JSON. With a dependency, it first passes the reques
 connection breaks. A scan finds that retry unsafe.
 """
 
-from __future__ import annotations
-
 import http.client
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

@@ -5,8 +5,6 @@ raftchaos fault inject flag_file --node node-1 --set path=/run/shop/read-only
 
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

@@ -4,8 +4,6 @@ Only the peer's main process starts the analyst, and the two communicate over a 
 socket or dies, the analyst saves its recorded metrics and exits.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import logging
@@ -16,6 +14,7 @@ from pathlib import Path
 from raftchaos.analytics.analyst.niceness import lower_own_priority
 from raftchaos.analytics.results.recorded_metrics import parse_objectives
 from raftchaos.common.system import portability
+lazy from raftchaos.analytics.analyst.loop import run
 
 
 def main() -> int:
@@ -27,10 +26,7 @@ def main() -> int:
     parser.add_argument("--objective", action="append", default=[], metavar="METRIC=LIMIT")
     arguments = parser.parse_args()
     prepare()
-    # Import the loop, and with it numpy, only after lowering the priority. The import takes seconds of CPU time, which
-    # the main process may need for a Raft election.
-    from raftchaos.analytics.analyst.loop import run
-
+    # Only now is numpy imported. That takes seconds of CPU time, which the main process may need for a Raft election.
     return run(arguments.socket, arguments.data_dir, arguments.node, parse_objectives(arguments.objective))
 
 

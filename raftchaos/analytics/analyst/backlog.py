@@ -3,8 +3,6 @@
 The backlog is also written to a file, from which the next start of the peer takes it. This module imports no numpy.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections import deque

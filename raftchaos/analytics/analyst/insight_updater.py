@@ -4,8 +4,6 @@ A host is *calm* if it has had no traffic for an hour and no recent fault, and e
 model. Its models are then fitted hourly, or sooner if readings leave them, and the analyst can pause in between.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections import Counter

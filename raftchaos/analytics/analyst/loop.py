@@ -4,8 +4,6 @@ The loop handles messages from its parent, the main process of raftchaos. It als
 process every second.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

@@ -12,8 +12,6 @@ niceness. An unprivileged analyst therefore applies `NICENESS` only to its autog
 second from all unprivileged processes together, so one may be lost until the next query.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

@@ -4,8 +4,6 @@ The main process holds the state in memory as opaque bytes, and hands it only to
 stored, so it needs no stable format: after a restart of the peer, or a crash of the analyst, it is learned again.
 """
 
-from __future__ import annotations
-
 import io
 import logging
 import pickle

@@ -4,8 +4,6 @@ Elapsed time cannot do that for a process of low priority, but CPU time can. A f
 one in an endless loop uses more than its work could need.
 """
 
-from __future__ import annotations
-
 import psutil
 
 

@@ -6,8 +6,6 @@ periodic `AnalystReport`, and an `ObjectiveReport` when the results of an object
 The first message to each analyst process is `Start`. The last one before a pause is `PauseRequest`.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec import field

@@ -4,8 +4,6 @@ The analyst writes the file. After a restart, the main process and the analyst b
 until the models have been fitted again. This module does not import numpy.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Sequence

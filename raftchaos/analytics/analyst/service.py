@@ -6,8 +6,6 @@ An *insight* is a forecast compared with a limit. An incident is represented by 
 if active faults explain it.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Iterable, Mapping

@@ -6,8 +6,6 @@ not used because its helper processes stay resident, and its workers outlive a p
 `StatisticsPool` uses such processes for the queries of users, and `ModelFitter` for the periodic forecasts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import socket

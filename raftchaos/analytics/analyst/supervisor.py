@@ -4,8 +4,6 @@ The main process takes the host's readings. While the analyst is *paused*, no an
 in the backlog, and are checked against the cached insights that the last process has left.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import logging

@@ -15,8 +15,6 @@ must reject this hypothesis, on the errors of the two services between their ons
 A chain of linked services is a cascade. It shows an order in time, which suggests a cause but does not prove one.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import deque
@@ -25,6 +23,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 import numpy as np
+lazy from scipy.special import gammaln, softmax, xlogy
 
 from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
 from raftchaos.analytics.results.views import AnomalyType
@@ -113,8 +112,6 @@ class _Service:
 
     def _estimate_onset(self, healthy_odds: float) -> int:
         """Return the step since which a higher error rate explains the counts best."""
-        from scipy.special import xlogy
-
         errors, requests = np.cumsum(list(self._counts)[::-1][: self._rising_steps], axis=0).T
         healthy_rate = healthy_odds / (1 + healthy_odds)
         rates = np.maximum(errors / np.maximum(requests, 1), healthy_rate)
@@ -212,8 +209,6 @@ def _order_p_value(leader: _Service, earlier: _Failure, follower: _Service, late
     distribution. Its odds ratio allows for a change in the services' shares of the requests. The result is a mid-p
     value (H. Lancaster, JASA 56, 1961), since the exact test is very conservative for small counts.
     """
-    from scipy.special import gammaln, softmax
-
     periods = (earlier.onset, later.onset - 1), (later.onset, min(earlier.last_step, later.last_step))
     leader_between, leader_after = (leader.counts_between(*period) for period in periods)
     follower_between, follower_after = (follower.counts_between(*period) for period in periods)

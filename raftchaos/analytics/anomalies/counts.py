@@ -12,11 +12,11 @@ Before a count updates the model, it is clipped (winsorized) at four standard de
 inflate the model's estimates.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from typing import Final, NamedTuple
+
+lazy from scipy.special import betainc, gammainc, gammaincc
 
 from raftchaos.analytics.anomalies.signal import Signal, ratio_severity
 from raftchaos.analytics.results.views import AnomalyType
@@ -68,8 +68,6 @@ def upper_tail(count: float, mean: float, alpha: float) -> float:
     """Return P(N >= count) for a negative binomial with the variance mean + alpha * mean² (Poisson if alpha is 0)."""
     if count <= 0:
         return 1.0
-    from scipy.special import betainc, gammainc
-
     if alpha * mean < MIN_OVERDISPERSION:
         return float(gammainc(count, mean))
     return float(betainc(count, 1 / alpha, alpha * mean / (1 + alpha * mean)))
@@ -77,8 +75,6 @@ def upper_tail(count: float, mean: float, alpha: float) -> float:
 
 def lower_tail(count: float, mean: float, alpha: float) -> float:
     """Return P(N <= count) for the same distribution as `upper_tail`."""
-    from scipy.special import betainc, gammaincc
-
     if alpha * mean < MIN_OVERDISPERSION:
         return float(gammaincc(count + 1, mean))
     return float(betainc(1 / alpha, count + 1, 1 / (1 + alpha * mean)))

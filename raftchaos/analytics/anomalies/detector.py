@@ -16,8 +16,6 @@ from the median than all since then raises another.
 Readings arrive in batches, so that NumPy does most of the work. The scores do not depend on how a stream is divided.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -12,8 +12,6 @@ recur at the same phase, as with a nightly job, they are the unit. Rises and fal
 All arrays have one value for each step, with NaN for an unknown one, and lengths are in steps.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -16,8 +16,6 @@ An alarm lasts until the sum is back at 0. Meanwhile the limit is lower (hystere
 one incident. A level that has lasted a day is part of the reference, which ends the alarm.
 """
 
-from __future__ import annotations
-
 import math
 from array import array
 from bisect import bisect_left, bisect_right

@@ -8,10 +8,10 @@ anomaly (the Rao-Scott correction: J. Rao & A. Scott, Annals of Statistics 12, 1
 The second test compares the error rate with a fixed limit, `MAX_ACCEPTABLE_RATE`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, NamedTuple
+
+lazy from scipy.special import betainc
 
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.results.views import AnomalyType
@@ -43,8 +43,6 @@ def binomial_upper_tail(errors: float, requests: float, rate: float) -> float:
     """Return P(Binomial(requests, rate) >= errors). The incomplete beta function allows fractional counts."""
     if errors <= 0:
         return 1.0
-    from scipy.special import betainc
-
     return float(betainc(errors, max(requests - errors, 0.0) + 1, rate))
 
 

@@ -5,8 +5,6 @@ the resource must have come half of the way to its limit, and be at a *new high*
 the last 24 hours, such as a heap's usual peak before garbage collection, is therefore not reported.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

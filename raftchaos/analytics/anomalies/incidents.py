@@ -5,8 +5,6 @@ shows in the metric of a proxy and in those of its endpoints. Their signals form
 metrics in `affected`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import OrderedDict
 from collections.abc import Iterable

@@ -12,8 +12,6 @@ incident is as surprising as the first. Once an alarm has lasted an hour, the de
 as the usual one.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from statistics import median

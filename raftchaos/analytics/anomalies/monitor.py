@@ -4,8 +4,6 @@ A peer monitors hundreds of series, so a monitor keeps no readings and no model.
 with `retrospective`, which takes milliseconds, and matches the result with the incidents that are already known.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections.abc import Iterator, Sequence

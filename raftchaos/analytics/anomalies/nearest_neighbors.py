@@ -7,8 +7,6 @@ Each point is first compared with the others of its leaf, which usually include 
 every other leaf whose bounding box is closer than the nearest point so far, and has points in its window.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ against the level at its start: it lasts until the metric has recovered, and sta
 more than a day, it is a *level shift*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 

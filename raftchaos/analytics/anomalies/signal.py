@@ -1,7 +1,5 @@
 """The result that an anomaly detector returns for an anomalous time step."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ as in Fisher's method of combining p-values (R. A. Fisher, Statistical Methods f
 threshold therefore works for all metrics, whatever their units.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from bisect import bisect_left

@@ -4,8 +4,6 @@ A few minutes cannot tell how rare a value is, but they can tell that it is seve
 the modified z-score (Iglewicz & Hoaglin 1993) on logarithms, together with a minimum factor.
 """
 
-from __future__ import annotations
-
 import math
 from statistics import median
 from typing import Final

@@ -7,8 +7,6 @@ both groups. The codes of a range thus form two ranges on the next level, and a 
 depends on the number of bits, and not on the length of its range.
 """
 
-from __future__ import annotations
-
 import numpy as np
 
 from raftchaos.analytics.series import Floats, Indices

@@ -1,7 +1,5 @@
 """Sliding windows in which detectors keep their history: in order of arrival or of value, or by time of day or week."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, insort_left
 from itertools import chain

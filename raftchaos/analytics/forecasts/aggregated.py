@@ -12,8 +12,6 @@ median of each hour (temporal aggregation, Nikolopoulos et al. 2011). A forecast
 A backtest decides how long the latest readings count, and its errors give the intervals.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

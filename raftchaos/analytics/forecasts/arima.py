@@ -7,8 +7,6 @@ list of orders replaces the stepwise search of that paper.
 NaN marks a missing reading, which the Kalman filter skips.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import warnings
@@ -18,6 +16,7 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
+lazy from scipy.stats import linregress
 
 from raftchaos.analytics.forecasts.lazy_libraries import lazy_libraries
 from raftchaos.analytics.forecasts.seasonality import interpolated
@@ -219,8 +218,6 @@ def _has_drift(values: Floats) -> bool:
     if _is_constant(readings, values):
         return False
     if len(readings) < FEW_READINGS:
-        from scipy.stats import linregress
-
         return bool(linregress(positions, readings / np.ptp(readings)).pvalue < _DRIFT_ALPHA)
     if drift_test(np.diff(readings) / np.diff(positions)).p_value < _DRIFT_ALPHA:
         return True

@@ -8,13 +8,12 @@ target. The order of the model, its few coefficients, and the smooth trend aroun
 from the whole series: estimating them at every origin would take hundreds of fits.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
 import numpy.typing as npt
+lazy from scipy.ndimage import label
 
 from raftchaos.analytics.forecasts.arima import Arima
 from raftchaos.analytics.forecasts.decomposition import Components, seasons_from_earlier_cycles
@@ -86,8 +85,6 @@ def _exceptional(adjusted: Floats, outliers: Mask) -> Mask:
 
     The size of a run is its area: the sum of its distances from the neighboring readings.
     """
-    from scipy.ndimage import label
-
     is_present = np.isfinite(adjusted)
     distances = np.abs(adjusted - interpolated(np.where(outliers, np.nan, adjusted)))
     runs, run_count = label(outliers[is_present])

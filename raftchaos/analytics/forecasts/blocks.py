@@ -1,7 +1,5 @@
 """Divides a series with gaps into *blocks* of equal length, such as hours or days, counting back from its end."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -13,14 +13,14 @@ Each estimate from n observations is shrunk toward a simpler one, with the weigh
 (Bühlmann 1967). A short series thus gets about the intervals of its model, and a long one those of its errors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
 import numpy.typing as npt
+lazy from scipy.ndimage import uniform_filter1d
+lazy from scipy.special import ndtri, stdtrit
 
 from raftchaos.analytics.forecasts.backtest import Backtest
 from raftchaos.analytics.series import Floats
@@ -56,8 +56,6 @@ class Calibration:
             model_quantile: The multiplier that would be right if the model were.
             horizon: The number of steps.
         """
-        from scipy.special import ndtri, stdtrit
-
         upper_level = (1 + level) / 2
         below = -self._quantile(self.residuals, 1 - upper_level)
         above = self._quantile(self.residuals, upper_level)
@@ -127,8 +125,6 @@ def _phase_scales(
 
     An error that is divided by a scale to which it has contributed would seem smaller than future errors will be.
     """
-    from scipy.ndimage import uniform_filter1d
-
     counts = np.bincount(targets, minlength=length)
     mean_sizes = np.bincount(targets, sizes, length) / np.maximum(counts, 1)
     is_target = (counts > 0).astype(np.float64)

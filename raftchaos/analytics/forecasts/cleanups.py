@@ -6,12 +6,11 @@ therefore removed before a series is analyzed, like the interventions of Box & T
 time of most days is not removed, since the daily season predicts it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
+lazy from scipy.ndimage import maximum_filter1d, minimum_filter1d
 
 from raftchaos.analytics.forecasts.blocks import DAY, HOUR, block_medians, steps_in
 from raftchaos.analytics.forecasts.seasonality import interpolated
@@ -102,8 +101,6 @@ def _jumps(series: Series, direction: int) -> list[Cleanup]:
 
 def _largest_nearby_rises(values: Floats, step: float) -> Floats:
     """Return, for each step, the largest rise within `_RISE_SECONDS` that is at most a day away from it."""
-    from scipy.ndimage import maximum_filter1d, minimum_filter1d
-
     filled = interpolated(values)
     width = steps_in(_RISE_SECONDS, step) + 1
     earlier_lows = minimum_filter1d(filled, width, origin=(width - 1) // 2, mode="nearest")

@@ -3,8 +3,6 @@
 STL is the seasonal-trend decomposition using LOESS, and MSTL extends it to several seasons.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -17,8 +17,6 @@ After changing a constant, run the parts `disks` and `real_disks` of `benchmarks
 that chooses the constants with each source of disks left out in turn.
 """
 
-from __future__ import annotations
-
 import math
 from enum import Enum, auto
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ series, and it takes the first readings after the return for the outliers. A mod
 is a random walk with huge steps.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

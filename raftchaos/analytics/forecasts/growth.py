@@ -4,13 +4,12 @@ The error of a false drift grows with the horizon, so a drift counts only if it 
 clearly better than no drift. The input is one level for each hour, without clean-ups and with NaN for gaps.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
+lazy from scipy.special import ndtri, stdtrit
 
 from raftchaos.analytics.forecasts.blocks import blocks, row_medians
 from raftchaos.analytics.series import Floats
@@ -80,8 +79,6 @@ def _growth_in_batches(levels: Floats, day: int) -> Growth | None:
 
 
 def _steady_growth(levels: Floats, day: int) -> Growth | None:
-    from scipy.special import stdtrit
-
     is_monotonic = _is_monotonic(levels, day)
     hours = day
     increments = _daily_increments(levels, day)
@@ -208,6 +205,4 @@ def _t_statistic(increments: Floats) -> float:
 
 def _deviation(increments: Floats) -> float:
     """Return the standard deviation whose normal 95 % interval is as wide as Student's for these increments."""
-    from scipy.special import ndtri, stdtrit
-
     return float(increments.std(ddof=1) * stdtrit(len(increments) - 1, 0.975) / ndtri(0.975))

@@ -1,7 +1,5 @@
 """Puts irregular readings on a grid of equal steps."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

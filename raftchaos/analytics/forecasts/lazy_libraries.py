@@ -4,8 +4,6 @@ statsmodels imports `scipy.stats`, `scipy.signal` and its formula parsers at the
 than most analyses. Python can defer such imports until their first use (PEP 810).
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import threading

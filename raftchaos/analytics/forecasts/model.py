@@ -7,8 +7,6 @@ With one period, its result equals that of statsmodels' `STLForecast`. That clas
 one period, and no gaps.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -7,12 +7,11 @@ shift once it has lasted `SUSTAINED_READINGS` readings.
 All arrays have the shape (n,), and NaN marks a gap.
 """
 
-from __future__ import annotations
-
 from statistics import NormalDist
 from typing import Final
 
 import numpy as np
+lazy from scipy.ndimage import median_filter
 
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Mask
 
@@ -140,7 +139,5 @@ def _robust_deviation(distances: Floats) -> float:
 
 
 def _running_median(values: Floats, radius: int, before: float, after: float) -> Floats:
-    from scipy.ndimage import median_filter
-
     padded = np.pad(values, radius, constant_values=(before, after))
     return np.asarray(median_filter(padded, size=2 * radius + 1)[radius:-radius])

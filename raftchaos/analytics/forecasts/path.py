@@ -1,7 +1,5 @@
 """The path of a forecast, from which its values, its ranges and its crossing of a limit are all read."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple

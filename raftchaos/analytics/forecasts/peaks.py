@@ -11,8 +11,6 @@ rises if their peaks grow. That is right only for falls that will come again, so
 | single and no faster than its rise | a load that has receded | it is cut out together with its rise |
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 

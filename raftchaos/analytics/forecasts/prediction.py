@@ -1,11 +1,10 @@
 """The result of every forecasting model: a point forecast with its prediction intervals."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
+lazy from scipy.special import stdtrit
 
 from raftchaos.analytics.forecasts.calibration import Calibration
 from raftchaos.analytics.series import Floats
@@ -41,8 +40,6 @@ class Prediction:
 
     def interval(self, level: float) -> tuple[Floats, Floats]:
         """Return the lower and upper bounds that contain each reading with probability `level` (0 to 1)."""
-        from scipy.special import stdtrit
-
         quantile = float(stdtrit(self.degrees_of_freedom, (1 + level) / 2))
         multipliers = np.full((2, 1), quantile)
         if self.calibration:

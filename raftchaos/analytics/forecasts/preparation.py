@@ -10,13 +10,13 @@ STL's own option `robust` cannot replace this. In statsmodels 0.15.0, it sometim
 instead of the remainder: in 3 of 20 clean daily waves with one reading that was 100 standard deviations off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
+lazy from scipy.ndimage import binary_opening
+lazy from scipy.special import bdtrc
 
 from raftchaos.analytics.forecasts.outliers import find_outliers, level_shifts
 from raftchaos.analytics.forecasts.seasonality import (
@@ -121,8 +121,6 @@ def _has_few_jumps(shifts: Floats) -> bool:
 
 def _recurring(series: Series, outliers: Mask) -> Mask:
     """Return a mask of the phases at which most cycles have an outlier."""
-    from scipy.special import bdtrc
-
     event_count = np.count_nonzero(outliers & ~np.roll(outliers, 1))
     indicator = np.where(np.isfinite(series.values), outliers, np.nan)
     periods = find_periods(Series(series.times, indicator, series.step)) if event_count >= _MIN_RECURRENCES else ()
@@ -161,8 +159,6 @@ def _slow_curve(values: Floats) -> Floats:
 
 def _robust_season(values: Floats, suspects: Mask, period: int) -> Floats:
     """Estimate the season by the median of each phase, which includes those `suspects` that recur."""
-    from scipy.ndimage import binary_opening
-
     trusted = np.where(suspects, np.nan, values)
     shifts = nonseasonal_shifts(trusted, period)
     trend = shifts + classical_decomposition(trusted - shifts, period).trend

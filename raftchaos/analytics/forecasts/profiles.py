@@ -4,14 +4,13 @@ A *profile* is one cycle of such a season. Unlike the weighted mean of STL, a me
 takes so little time that it can be estimated again at every origin of a backtest.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 import numpy as np
+lazy from scipy.ndimage import median_filter, uniform_filter1d
 
 from raftchaos.analytics.forecasts.blocks import blocks, row_medians
 from raftchaos.analytics.forecasts.seasonality import interpolated
@@ -94,8 +93,6 @@ class SeasonEstimator:
 
     def _level(self, values: Floats, period: int) -> Floats:
         """Return the level around which a season is measured. It follows whatever is slower than the season."""
-        from scipy.ndimage import uniform_filter1d
-
         trend = self.trend[: len(values)]
         if period < self.day:
             return np.asarray(uniform_filter1d(interpolated(values), period))
@@ -124,8 +121,6 @@ class SeasonEstimator:
 
     def _most_correlated_lag(self) -> int | None:
         """Return the highest peak of the rank autocorrelation, unless it is weak or about a whole number of days."""
-        from scipy.ndimage import uniform_filter1d
-
         filled = interpolated(self.values)
         ranks = average_ranks(filled - uniform_filter1d(filled, 2 * self.day))
         power = np.abs(np.fft.rfft(ranks - ranks.mean(), 2 * len(ranks))) ** 2
@@ -140,8 +135,6 @@ class SeasonEstimator:
 
 def _profile(deviations: Floats, shape: SeasonShape) -> Floats:
     """Return the median cycle of the deviations from a level, beginning with the phase that follows them."""
-    from scipy.ndimage import median_filter
-
     if len(deviations) < shape.period or np.isnan(deviations).all():
         return np.zeros(shape.period)
     by_phase = blocks(np.append(np.full(-len(deviations) % shape.period, np.nan), deviations), shape.period).T

@@ -4,8 +4,6 @@ An ARIMA model assumes that a series always behaves alike. Fitted to an hour of 
 predicts that the rise stops. A *regime* is a stretch of the series without such a break.
 """
 
-from __future__ import annotations
-
 import itertools
 from typing import Any, Final
 

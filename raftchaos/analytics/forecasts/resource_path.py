@@ -1,7 +1,5 @@
 """Draws the path of a resource that runs out, from the trend of its peaks and its seasons, and reads its crossing."""
 
-from __future__ import annotations
-
 from statistics import NormalDist
 from typing import Final, NamedTuple
 

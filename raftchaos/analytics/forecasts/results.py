@@ -1,7 +1,5 @@
 """Converts predictions and decompositions into the types of the API."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Final

@@ -6,13 +6,12 @@ nightly job. A pattern also repeats at every multiple of its period, so the shor
 reported: the *fundamental* period.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 from typing import Final, NamedTuple
 
 import numpy as np
+lazy from scipy.special import betainc, fdtrc
 
 from raftchaos.analytics.regression.autocorrelation import estimate_autocorrelation, whiten, without_group_offsets
 from raftchaos.analytics.series import Floats, Series
@@ -165,8 +164,6 @@ def has_recurring_jump(values: Floats, period: int, shorter_period: int = 1, alp
         shorter_period: A period that is already known. Jumps that it explains are not evidence for `period`.
         alpha: The significance level.
     """
-    from scipy.special import betainc
-
     changes = np.diff(values, prepend=np.nan)
     is_present = np.isfinite(changes)
     if period <= MAX_BINS or is_present.sum() < _MIN_CALENDAR_CYCLES * period:
@@ -366,8 +363,6 @@ def _p_value(values: Floats, period: int) -> float:
     be mistaken for a daily pattern in nearly every series that is two days long. Averaging a long cycle into bins makes
     the AR(1) model describe the slow drift that resembles a season, instead of the noise between adjacent readings.
     """
-    from scipy.special import fdtrc
-
     bins_per_cycle = min(period, MAX_BINS)
     reading_indices = np.flatnonzero(np.isfinite(values))
     bins = reading_indices * bins_per_cycle // period

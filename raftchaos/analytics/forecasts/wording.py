@@ -1,7 +1,5 @@
 """The sentences in forecasts and decompositions."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

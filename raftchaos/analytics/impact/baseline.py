@@ -6,8 +6,6 @@ have affected (`other_faults`) are left out when the impact is estimated.
 In all functions, `start` and `end` are the start and end of the task's own faults, in seconds since the epoch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import numpy as np

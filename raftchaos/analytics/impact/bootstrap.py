@@ -6,8 +6,6 @@ bootstrap: Politis & Romano 1992). With n blocks, each sequence is n^(1/3) block
 confidence interval is the central 95% of the resampled statistics (the percentile method: Efron 1979).
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Stores, second by second, the results of the sampled requests and of the control group."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple

@@ -9,12 +9,11 @@ The regression is fitted by generalized least squares with first-order autoregre
 autocorrelation is called ρ (rho).
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 
 import numpy as np
+lazy from scipy.special import stdtrit
 
 from raftchaos.analytics.impact.samples import RequestSample, error_ratio_change, quantile_change
 from raftchaos.analytics.results.recorded_metrics import base_name
@@ -148,8 +147,6 @@ def _fit_interrupted_series(
     degrees_of_freedom = len(values) - design.shape[1]
     covariance = float(residuals @ residuals) / degrees_of_freedom * np.linalg.pinv(whitened_design.T @ whitened_design)
     effective_degrees = max(2.0, degrees_of_freedom * (1 - rho) / (1 + rho))
-    from scipy.special import stdtrit
-
     margins = float(stdtrit(effective_degrees, 0.975)) * np.sqrt(np.diag(covariance))
     _intercept, _trend, during_effect, *after_effect = (
         Estimate(value=float(coefficient), low=float(coefficient - margin), high=float(coefficient + margin))

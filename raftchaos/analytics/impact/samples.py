@@ -1,7 +1,5 @@
 """Compares the latency quantiles and error ratios of two groups of requests, with bootstrap intervals."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

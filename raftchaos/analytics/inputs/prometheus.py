@@ -4,8 +4,6 @@ At a step below the scrape interval, Prometheus repeats each sample, so that noi
 coarse query therefore first finds out when there is data, and the interval is measured there.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import math

@@ -1,7 +1,5 @@
 """Parses timestamps: ISO 8601, or a number since the epoch."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime
 

@@ -4,8 +4,6 @@ Sentences, alerts, exported metrics, charts and `raftchaos analytics forecast` a
 is too large for the reports between peers, so it stays in the analyst until someone asks for the forecast.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 

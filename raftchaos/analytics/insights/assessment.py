@@ -9,8 +9,6 @@ An assessment fits no model, and is repeated for every new reading. The forecast
 counts only while the newer readings and the current regime agree with it.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ A *cached insight* is an insight together with its forecast and its latest readi
 This module never raises or ends a warning. It asks for an assessment early enough for the analyst to do so.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from statistics import fmean, median

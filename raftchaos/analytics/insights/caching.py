@@ -1,7 +1,5 @@
 """Builds a `CachedInsight` from a model and the recording, so that the main process can use it without numpy."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

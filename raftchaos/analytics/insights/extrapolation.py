@@ -4,8 +4,6 @@ A model of the whole history gives a recent change little weight, and knows noth
 regime is found by the same method as a trend, so an insight agrees with `raftchaos analytics trend`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from statistics import NormalDist
 from typing import Final

@@ -1,7 +1,5 @@
 """Fits the forecast and the seasons of a metric's whole history. This is the slow part, which needs statsmodels."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -3,8 +3,6 @@
 Each proxy is judged by itself, because a sum would let the many calls to a cache hide the failures of the service.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import math

@@ -1,7 +1,5 @@
 """The limits with which a metric is compared: its objective if it has one, and otherwise a default."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

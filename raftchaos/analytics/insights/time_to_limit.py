@@ -4,8 +4,6 @@ A resource that runs out gets the path of `forecasts.resource_path`, whether tha
 is continued by the model. Every expected crossing is reported, but only one within a week is a warning.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import numpy as np

@@ -3,8 +3,6 @@
 A subclass says where the readings come from. Times are in seconds since the epoch.
 """
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from typing import ClassVar, Final, NamedTuple

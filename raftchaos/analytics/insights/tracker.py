@@ -4,8 +4,6 @@ The work comes in units of one series, so that the caller can answer queries in 
 process.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 import math

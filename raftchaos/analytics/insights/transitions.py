@@ -7,8 +7,6 @@ must all be on one side of a threshold, in a run that would be unlikely given th
 give the level are called *long readings* here.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Callable

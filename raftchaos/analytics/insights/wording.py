@@ -1,7 +1,5 @@
 """The sentences of an insight: one line that says where the metric is going, and the details with the next step."""
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections.abc import Iterator

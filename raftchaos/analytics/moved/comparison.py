@@ -6,8 +6,6 @@ have bursts, so a limit in standard deviations would be crossed by some of a tho
 Times are in seconds since the epoch.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ A counter never returns to an earlier value, so its rate is compared. Many count
 have no declared type either. Their readings must then show what they are.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Holds the objectives of one peer, stores their readings, and gives the tracker their series that have not ended."""
 
-from __future__ import annotations
-
 import bisect
 import math
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A series that counts the days until a date. Its crossing is exact, and known from its first reading."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.analytics.forecasts.long_range import MAX_SECONDS_AHEAD

@@ -3,8 +3,6 @@
 The main process imports this module, so it must not import numpy.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.analytics.lifetimes import Lifetime

@@ -4,8 +4,6 @@ Models and trends see only the readings that no fault affected. A breach is judg
 the user has set the limit, and the service's clients suffer whatever the cause is.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """Answers a user's request for the values, trend, decomposition or forecast of one series of an objective."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from functools import partial

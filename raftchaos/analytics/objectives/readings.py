@@ -1,7 +1,5 @@
 """The readings of one series of an objective: a long history, and the recent ones at a shorter step."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 from typing import Final

@@ -4,8 +4,6 @@ Each counter, such as the errors of one endpoint, has one value per bucket; see 
 memory holds for any number, order and timestamps of events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

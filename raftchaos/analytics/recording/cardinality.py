@@ -4,8 +4,6 @@
 dimension to a bounded range of integer IDs. Once all IDs are taken, further names are counted together as OTHER.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

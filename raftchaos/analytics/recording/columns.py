@@ -5,8 +5,6 @@ of names. Any further names are counted together under the catch-all name OTHER,
 columns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Individual events and columnar batches of events, which are validated before they are recorded."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple, Self

@@ -1,7 +1,5 @@
 """Records which faults were active and when, to distinguish expected anomalies from unexpected ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

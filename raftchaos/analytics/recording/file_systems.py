@@ -3,8 +3,6 @@
 The mount table is read for every sample, since mounts come and go. In a container, it shows the container's volumes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

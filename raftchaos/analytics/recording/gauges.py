@@ -1,7 +1,5 @@
 """Assigns the rows of a ring's gauge arrays: first the fixed `GAUGES`, and then those of the file systems."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from raftchaos.analytics.recording.buckets import GAUGES

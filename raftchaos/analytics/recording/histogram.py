@@ -3,8 +3,6 @@
 The histogram buckets are those of `raftchaos.common.counters.histogram`.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Sequence
 from typing import Final, NamedTuple

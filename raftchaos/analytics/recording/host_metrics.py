@@ -1,7 +1,5 @@
 """Samples the host's use of CPU, memory, disk and file descriptors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final, NamedTuple
 

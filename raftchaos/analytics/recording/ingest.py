@@ -10,8 +10,6 @@ Each name of a dimension has an integer ID. The ID `NO_NAME` (-1) means that an 
 dimension's capacity share the ID 0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ A histogram's owner is the serial number of the endpoint whose latencies it hold
 `FIRST_PROXY_OWNER`. The histogram of all events has the owner 0.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final

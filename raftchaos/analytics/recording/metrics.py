@@ -15,8 +15,6 @@
 A label restricts a metric to one value of a dimension, as in `errors{node="n1"}`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

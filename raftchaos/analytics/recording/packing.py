@@ -1,7 +1,5 @@
 """Compresses numpy arrays with zlib, and decompresses them into arrays of a known size."""
 
-from __future__ import annotations
-
 import zlib
 from typing import Any
 

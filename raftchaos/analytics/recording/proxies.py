@@ -1,7 +1,5 @@
 """Tracks which proxies are open, and which endpoints belong to each. Nothing is saved, since each second repeats it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ A query must nevertheless see every event that was recorded before it. `Recorder
 owner of the tables: its subclass can reach them only through `_tables`, which counts the buffered events first.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any, Final

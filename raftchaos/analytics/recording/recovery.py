@@ -4,8 +4,6 @@ Requests that a fault held up finish after it, and clients retry or work off a b
 the service. A fixed margin would be too short for some services, and would discard most of the data of the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Saving is atomic. Loading verifies the file, and renames it if it cannot be used.
 """
 
-from __future__ import annotations
-
 import errno
 import itertools
 import logging

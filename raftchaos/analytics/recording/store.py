@@ -6,8 +6,6 @@ to all rings.
 Besides its counts, a traffic bucket holds a few individual events as samples.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 Every event is added to all rings. Each change is complete when its method returns: nothing is buffered here.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Mapping, Sequence

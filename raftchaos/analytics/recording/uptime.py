@@ -1,7 +1,5 @@
 """Tracks when metrics were being recorded, to distinguish periods without events from periods without data."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Final

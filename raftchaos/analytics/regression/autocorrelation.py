@@ -5,8 +5,6 @@ to this model were evaluated: Hamed-Rao corrections, and heteroskedasticity- and
 variances. On autocorrelated series, both gave wrong results several times as often as the AR(1) model.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

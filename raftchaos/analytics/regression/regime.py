@@ -5,8 +5,6 @@ repeated jumps, has several breaks, and is one regime from the first of them. A 
 is far larger than the rise before it begins a new regime.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Final

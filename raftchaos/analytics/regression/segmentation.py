@@ -9,8 +9,6 @@ because latencies and error rates vary more when they are high.
 This module needs only numpy, so the analyst can use it for every new reading without loading statsmodels.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,11 +4,10 @@ All tests assume first-order autoregressive, or AR(1), errors with the lag-1 aut
 readings so that their errors become independent.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np
+lazy from scipy.special import stdtr, stdtrit
 
 from raftchaos.analytics.regression.autocorrelation import Autocorrelation, estimate_autocorrelation, whiten
 from raftchaos.analytics.regression.regime import Regime
@@ -35,8 +34,6 @@ class SlopeTest:
     @property
     def probability_rising(self) -> float:
         """The posterior probability that the slope is positive, under a flat prior."""
-        from scipy.special import stdtr
-
         return float(stdtr(self.autocorrelation.degrees_of_freedom, self.statistic))
 
     @property
@@ -46,8 +43,6 @@ class SlopeTest:
 
     def probability_within(self, limit: float) -> float:
         """Return the probability that the slope lies within ±`limit`, as implied by its confidence interval."""
-        from scipy.special import stdtr, stdtrit
-
         if self.low == self.high:
             return float(abs(self.slope) <= limit)
         degrees = self.autocorrelation.degrees_of_freedom
@@ -58,8 +53,6 @@ class SlopeTest:
 
 def _t_test(slope: Estimate, autocorrelation: Autocorrelation, residuals: Floats) -> SlopeTest:
     """Test an estimated slope per step, with the degrees of freedom that the autocorrelation leaves."""
-    from scipy.special import stdtrit
-
     margin = float(stdtrit(autocorrelation.degrees_of_freedom, 0.975)) * slope.error
     return SlopeTest(
         slope=slope.value,
@@ -116,8 +109,6 @@ def mann_kendall(positions: Floats, values: Floats) -> SlopeTest:
 
     `positions` and `values` are as for `least_squares`.
     """
-    from scipy.special import stdtrit
-
     count = len(values)
     first, second = np.triu_indices(count, 1)
     differences = values[second] - values[first]

@@ -1,7 +1,5 @@
 """The entries of the catalog, and what users may add to it in a file or in Helm's values."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections import Counter

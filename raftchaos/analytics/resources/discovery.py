@@ -4,8 +4,6 @@ Repeating a discovery must lose nothing that the user relies on. So an objective
 outage of its exporter, which often comes exactly when the resource has run out.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence, Set

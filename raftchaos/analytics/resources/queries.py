@@ -1,7 +1,5 @@
 """The PromQL of an entry of the catalog."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -6,8 +6,6 @@ exactly one part, also a series that appears only later. Lists of values would m
 A changed query loses its readings and its warnings, so a tree keeps its decisions, and only grows at its leaves.
 """
 
-from __future__ import annotations
-
 import re
 import string
 from collections import Counter

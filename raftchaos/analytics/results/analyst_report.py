@@ -4,8 +4,6 @@ An insight is *due* once the time that it predicts has passed and the actual val
 if an injected fault accounts for it.
 """
 
-from __future__ import annotations
-
 import math
 
 from msgspec import field

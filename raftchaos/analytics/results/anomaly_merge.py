@@ -1,7 +1,5 @@
 """Merges the anomalies that several nodes detected, so that the engineer on call sees each problem once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Whether the readings of an objective arrive, and what is wrong with its query if they do not."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from raftchaos.common.records.record import Count, Record, Text

@@ -1,7 +1,5 @@
 """The properties of a metric that the analyses need besides its readings."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

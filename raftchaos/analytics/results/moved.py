@@ -1,7 +1,5 @@
 """The metrics that moved during the faults of a task, as its report lists them."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse

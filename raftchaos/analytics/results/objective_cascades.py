@@ -6,8 +6,6 @@ the other incidents that are as long and as severe are too rare to form it, take
 statistic: J. Naus, JASA 60, 1965). Its order suggests a cause, but does not prove one.
 """
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import math

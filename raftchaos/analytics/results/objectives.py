@@ -1,7 +1,5 @@
 """The results for the series of an objective. Times are in seconds since the epoch, and values in the query's unit."""
 
-from __future__ import annotations
-
 import json
 import re
 import zlib

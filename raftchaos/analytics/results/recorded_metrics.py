@@ -1,7 +1,5 @@
 """The names, units and objectives of the metrics that a peer records."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The results of a search for the exhaustible resources in a Prometheus."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from raftchaos.analytics.spec.objective import Objective

@@ -1,7 +1,5 @@
 """The API's responses about recorded metrics and their analysis. Times are in seconds since the epoch."""
 
-from __future__ import annotations
-
 import math
 from enum import StrEnum
 from typing import Final, Literal

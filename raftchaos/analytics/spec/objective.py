@@ -1,7 +1,5 @@
 """An objective: a metric that the peers forecast, and optionally the limits within which it should stay."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Removes a season from a series without biasing its trend or the significance of that trend."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from raftchaos.analytics.forecasts.decomposition import periodic_season

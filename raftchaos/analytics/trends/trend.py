@@ -3,8 +3,6 @@
 Long series are downsampled first, which bounds the cost of the quadratic Mann-Kendall test.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 from collections.abc import Sequence
@@ -13,6 +11,7 @@ from typing import Literal, NamedTuple
 import numpy as np
 import numpy.typing as npt
 from msgspec.structs import replace
+lazy from scipy.special import chdtrc
 
 from raftchaos.analytics.forecasts.cleanups import find_cleanups, without_cleanups
 from raftchaos.analytics.forecasts.outliers import find_outliers
@@ -442,8 +441,6 @@ def _probability_stable(residuals: Floats, autocorrelation: Autocorrelation, lev
     The scaled sample variance has a χ² distribution. Under AR(1) errors, its effective degrees of freedom are
     (n − 2)(1 − ρ²)/(1 + ρ²) (Bayley & Hammersley 1946).
     """
-    from scipy.special import chdtrc
-
     if level <= 0:
         return 0.0
     degrees = max(1.0, (autocorrelation.count - 2) * (1 - autocorrelation.rho**2) / (1 + autocorrelation.rho**2))

@@ -1,7 +1,5 @@
 """The sentence that summarizes a trend."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The server relays requests with the credentials of the user who started it. It t
 processes of that OS user, and API requests only from a browser that has opened one of the server's single-use links.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager, suppress

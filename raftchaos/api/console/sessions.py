@@ -3,8 +3,6 @@
 The page exchanges the single-use code in a link for a session secret, which it then sends with every request.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hmac
 import os

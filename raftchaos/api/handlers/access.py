@@ -1,7 +1,5 @@
 """Handlers for sessions, tokens, client certificates and certificate authorities (CAs)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from aiohttp import web

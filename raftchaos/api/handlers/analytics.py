@@ -3,8 +3,6 @@
 A task's *impact* is the change in latency and errors that its faults caused.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Handlers for the autopilot's settings, and for a peer that asks to rejoin its cluster."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The handler that exports the replicated state as a backup file."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -4,8 +4,6 @@ The files contain no data about the cluster, so anonymous clients may fetch them
 from the API.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import hashlib

@@ -1,7 +1,5 @@
 """Handlers that discover services and their dependencies. Nothing of this is stored or replicated."""
 
-from __future__ import annotations
-
 from aiohttp import web
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The handler that validates the text of an experiment while a user edits it."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from raftchaos.api.context import Context, json_response

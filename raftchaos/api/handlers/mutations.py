@@ -6,8 +6,6 @@ Clients can safely retry these requests, because a repeated request has no furth
 task or a halt, this holds only if every attempt carries the same id.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Handlers that list, save and remove objectives."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Read-only handlers for the status, nodes, tasks, proxies, faults, audit trail, metrics and health checks."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 

@@ -1,7 +1,5 @@
 """Handlers for the report of a task, which `raftchaos.node.observation.report_collector` builds."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from functools import partial

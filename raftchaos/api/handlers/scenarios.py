@@ -1,7 +1,5 @@
 """The handler that lists the built-in experiment templates."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import lru_cache
 

@@ -1,7 +1,5 @@
 """Handlers for schedules and freezes."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """The handler that proposes a suite for the running system, as `raftchaos init --all` does in an empty folder."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The handler that renders the report of a suite run, from what the cluster has kept of it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Final

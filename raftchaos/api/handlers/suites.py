@@ -1,7 +1,5 @@
 """Handlers for suites and their runs."""
 
-from __future__ import annotations
-
 import secrets
 
 from aiohttp import web

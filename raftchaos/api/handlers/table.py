@@ -1,7 +1,5 @@
 """The handler that lists the latest results of the cells of the dependency table."""
 
-from __future__ import annotations
-
 from aiohttp import web
 from msgspec.structs import replace
 

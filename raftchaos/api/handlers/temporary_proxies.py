@@ -3,8 +3,6 @@
 These requests are never forwarded to another peer.
 """
 
-from __future__ import annotations
-
 import os
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """The backend of the toxiproxy-compatible API, which maps the API's operations to this peer's proxies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from raftchaos.api.toxiproxy.unmanaged import UnmanagedFaults

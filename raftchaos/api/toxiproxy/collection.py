@@ -11,13 +11,11 @@ Clients may use proxy names that raftchaos does not allow. `ProxyRecord.toxiprox
 a proxy, and `internal_proxy_name` returns the name that raftchaos uses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raftchaos.api.toxiproxy.definitions import (
     ProxyDefinition,
@@ -50,7 +48,6 @@ MAX_TOXICS: Final = 500
 
 The limit exists because all faults of a proxy process must fit into MAX_CONTROL_FRAME_BYTES.
 """
-T = TypeVar("T")
 
 
 class ProxyCollection:
@@ -351,7 +348,7 @@ class ProxyCollection:
         self._faults.forget(definition.name)
         await self._define(definition)
 
-    async def _with_port_reclaimed(self, definition: ProxyDefinition, bind: Callable[[], Awaitable[T]]) -> T:
+    async def _with_port_reclaimed[T](self, definition: ProxyDefinition, bind: Callable[[], Awaitable[T]]) -> T:
         """Call `bind`. If it fails because of proxies that would have no port in toxiproxy, free the port and retry.
 
         A proxy from a previous run is removed. A disabled proxy is unbound, but only if a client has bound it since the

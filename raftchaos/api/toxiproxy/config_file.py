@@ -4,8 +4,6 @@ The file has the same format as the body of `POST /populate`. Its errors are rea
 library, so they name the file and the proxy instead of following toxiproxy's wording.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

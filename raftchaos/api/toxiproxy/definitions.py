@@ -1,7 +1,5 @@
 """Parses the proxies that toxiproxy's clients define, and reads their addresses as toxiproxy does."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from dataclasses import dataclass

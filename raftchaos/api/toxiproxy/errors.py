@@ -5,8 +5,6 @@ The messages copy toxiproxy's wording, because toxiproxy's client libraries chec
 toxiproxy accepts any name for a proxy, but raftchaos does not. `internal_proxy_name` converts a name to a valid one.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -6,8 +6,6 @@ halt (emergency stop), or when the peer's main process exits. All methods are ca
 change at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from typing import Any, NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """toxiproxy's metrics: the bytes received and sent per proxy and direction, in the Prometheus text format."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 

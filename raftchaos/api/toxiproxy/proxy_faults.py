@@ -1,7 +1,5 @@
 """Keeps the toxics of each proxy in step with the faults that implement them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The HTTP server for toxiproxy's API."""
 
-from __future__ import annotations
-
 import json
 import logging
 import secrets

@@ -5,8 +5,6 @@ fault of raftchaos is available as an *extension* toxic, whose attributes are th
 language can thus inject any of these faults with an existing toxiproxy client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final, Literal, get_args, get_origin

@@ -14,8 +14,6 @@ Each key also has a record in the undo journal. The record names the main proces
 ignores the node's lease for this record, and reverts it only when the main process dies or shuts down.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """The copy of the service: starting it, following its output, and signaling it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable

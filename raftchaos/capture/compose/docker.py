@@ -1,7 +1,5 @@
 """The `docker` client, and the parts of its output that raftchaos reads."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

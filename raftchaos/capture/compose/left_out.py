@@ -4,8 +4,6 @@ A service uses a dependency if its `depends_on` names it, or if the dependency h
 with the dependency's name is no evidence, because all services of a project often share one file of variables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

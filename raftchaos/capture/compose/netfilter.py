@@ -1,6 +1,6 @@
 """The sidecar's nftables table, written over netlink. The numbers are those of linux/netfilter/nf_tables.h."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - this file also runs in Python 3.11
 
 import contextlib
 import ipaddress

@@ -1,7 +1,5 @@
 """The user's choice of a Compose service. The command line imports this module, so it imports little."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Docker gives a container the lowest free address, and accepts no choice in a def
 fill the gaps below the service, such as the one that a finished migration has left.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import itertools
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The user's Compose project: reading it, checking that a service can be replaced, and starting what it needs."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import itertools

@@ -3,8 +3,6 @@
 Compose thus interprets every setting of the service itself, and the user's project never contains our containers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

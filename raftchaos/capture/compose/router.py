@@ -3,8 +3,6 @@
 If a proxy cannot reach its server, its upstream is a *return port* on loopback, which leads back through the tunnel.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """`ComposeCapture`, which replaces Compose services by copies whose connections go through the local proxies."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -4,7 +4,7 @@ Its standard input and output are a tunnel, through which the public coroutines 
 tunnel ends or its lease expires.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - this file also runs in Python 3.11
 
 import asyncio
 import contextlib

@@ -1,7 +1,5 @@
 """This machine's end of the sidecar: its image and program, its tunnels, and its lease."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

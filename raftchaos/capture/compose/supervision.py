@@ -1,7 +1,5 @@
 """Notices the failure of any part of a capture, so that it is never mistaken for a failure of the service."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Coroutine

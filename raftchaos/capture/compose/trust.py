@@ -1,7 +1,5 @@
 """Makes the copy trust the proxies for HTTPS, by mounting extended trust stores over those of its image."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import tarfile

@@ -4,7 +4,7 @@ Resets and half-closes arrive as such. Each connection has a window, as in HTTP/
 the memory nor delays the others. Data is forwarded in callbacks, because waking a task for each message is slow.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - this file also runs in Python 3.11
 
 import asyncio
 import contextlib

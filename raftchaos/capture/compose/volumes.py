@@ -1,7 +1,5 @@
 """Decides which volumes a capture may remove. Their data cannot be restored, so a volume stays in case of doubt."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass

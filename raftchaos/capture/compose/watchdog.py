@@ -7,8 +7,6 @@ capture of the project finds the record.
 While a scan has paused a copy, the heartbeats say so. The watchdog then resumes it if one is late for a scan's lease.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

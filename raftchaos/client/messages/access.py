@@ -3,8 +3,6 @@
 The classes that hold a secret override `__repr__` to omit it.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta

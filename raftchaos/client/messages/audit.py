@@ -1,7 +1,5 @@
 """The API's response with the audit trail. It stands apart, because it loads all commands of the state machine."""
 
-from __future__ import annotations
-
 from raftchaos.cluster.state_machine.audit import AuditLine
 from raftchaos.common.schema.api_body import ApiResponse
 

@@ -1,7 +1,5 @@
 """The API's requests and responses for the autopilot, and for a peer that asks to rejoin its cluster."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The API's requests and responses for the cluster, its nodes and its halts (emergency stops)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated, Any
 

@@ -3,8 +3,6 @@
 A clustered upstream *announces* the addresses of further servers to its clients.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from msgspec import Meta

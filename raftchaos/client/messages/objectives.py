@@ -1,7 +1,5 @@
 """The API's requests and responses for objectives."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, field

@@ -1,7 +1,5 @@
 """The API's answer to the question whether faults are reverted, after a halt or after a task was stopped."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

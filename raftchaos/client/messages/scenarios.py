@@ -1,7 +1,5 @@
 """The API's responses for the built-in experiment templates."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse
 
 

@@ -1,7 +1,5 @@
 """The API's requests and responses for schedules and freezes."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, field

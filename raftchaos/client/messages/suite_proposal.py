@@ -1,7 +1,5 @@
 """The API's request and response for the suite that `raftchaos init --all` would write."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The summary of a suite run, which stands above its table in every report."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from raftchaos.common.schema.api_body import ApiObject

@@ -1,7 +1,5 @@
 """The API's requests and responses for suites and their runs."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from msgspec import Meta

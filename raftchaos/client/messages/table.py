@@ -1,7 +1,5 @@
 """The response that lists the latest results of the cells of the dependency table."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse
 from raftchaos.experiments.table_cells import CellPosition, PastResult
 

@@ -4,8 +4,6 @@ A *temporary proxy* is created for one destination of a program whose connection
 peer removes it when its owner, the client that asked for it, releases it or stops renewing it.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

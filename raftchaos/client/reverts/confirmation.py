@@ -9,8 +9,6 @@ more. A node without such a run is *exempt*: it is asked, since it may have toxi
 is no obstacle.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The sentences for reverts that are not confirmed: what is missing, and what to do about it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -8,8 +8,6 @@ A node's *capabilities* are the fault types and proxies that it offers. Experime
 freeze.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

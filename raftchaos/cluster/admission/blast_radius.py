@@ -3,8 +3,6 @@
 A fault's *matcher* selects the traffic that the fault affects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 from operator import attrgetter

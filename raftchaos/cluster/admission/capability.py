@@ -4,8 +4,6 @@ The record lists the fault types that the node supports and the names of its pro
 types is not consulted. That catalog varies between releases, and all nodes must reach the same decision.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

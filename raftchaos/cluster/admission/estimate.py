@@ -3,8 +3,6 @@
 A slot may need more than one run, for example after a failure or a pause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from enum import StrEnum
 from typing import NamedTuple

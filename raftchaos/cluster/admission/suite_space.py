@@ -1,7 +1,5 @@
 """The space that suites and their runs may take in a snapshot."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.cluster.state.cluster_state import ClusterState

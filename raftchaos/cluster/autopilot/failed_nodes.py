@@ -1,7 +1,5 @@
 """Decides when a failed node is removed, whether a new host may take its name, and whether it may rejoin."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import Enum, auto
 from typing import Final

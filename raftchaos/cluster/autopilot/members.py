@@ -4,8 +4,6 @@ The node registry notices a dead host only after some seconds, and an open conne
 each change, the leader therefore *polls* the members, and counts only on those that report back at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum

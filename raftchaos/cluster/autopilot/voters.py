@@ -13,8 +13,6 @@ failed need only the other two, but four would also depend on the new one. A vot
 so its successor is promoted first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The sentences for changes of the members, and for the answers to a peer that asks to rejoin."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.cluster.state.autopilot import ChangeAction, ChangeReason, RejoinOutcome

@@ -1,7 +1,5 @@
 """The interface through which the components of a peer read its lease."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

@@ -16,8 +16,6 @@ election, so the new leader counts the failure timeout from that election. All t
 clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum

@@ -8,8 +8,6 @@ ping is `limits.LEASE_SECONDS` old, and then has `limits.REVERT_BUDGET` seconds 
 All times are in seconds of this machine's boot clock, and are never compared with the clock of another machine.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Final, NamedTuple

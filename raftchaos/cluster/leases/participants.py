@@ -3,8 +3,6 @@
 The set is a function of the replicated state, so the leader and the nodes agree on it without exchanging messages.
 """
 
-from __future__ import annotations
-
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.probe_assignment import assigned_nodes, load_senders
 from raftchaos.experiments.statuses import TaskStatus

@@ -5,8 +5,6 @@ The state holds no secrets, only hashes of API tokens, public keys of join token
 Each node has a *data directory* with a unique ID. The ID identifies the node even if another node later takes its name.
 """
 
-from __future__ import annotations
-
 from msgspec import field
 
 from raftchaos.common.records.record import Count, Record

@@ -3,8 +3,6 @@
 `raftchaos.cluster.autopilot` has the rules by which the leader changes the members.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

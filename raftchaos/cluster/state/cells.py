@@ -4,8 +4,6 @@ Kinds of faults and outcomes are stored as text. The state machine never interpr
 ones without changing the stored format.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -4,8 +4,6 @@ A published state is never modified, and publishing a new one sets a single refe
 and may keep a state for as long as they like.
 """
 
-from __future__ import annotations
-
 from msgspec import field
 
 from raftchaos.analytics.resources.catalog import Catalog

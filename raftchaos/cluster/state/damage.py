@@ -4,8 +4,6 @@ The cluster keeps it for each instance of a service. The next task that watches 
 baseline, since a broken service would otherwise be compared with itself.
 """
 
-from __future__ import annotations
-
 import zlib
 from typing import Annotated, Final
 

@@ -13,8 +13,6 @@ A request ID has three parts:
 The only exception is a request that submits a task. Its request ID is derived from the task's ID alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

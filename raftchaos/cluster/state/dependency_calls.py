@@ -4,8 +4,6 @@ A dependency is identified by the name of its proxy. `raftchaos.verdicts.evaluat
 calls that the requests cause from background calls, such as the polling of a job queue.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The results of evaluating the service under test, which the cluster's leader stores in the replicated state."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

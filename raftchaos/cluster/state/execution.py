@@ -1,7 +1,5 @@
 """The part of the replicated state from which tasks are evaluated."""
 
-from __future__ import annotations
-
 from msgspec import Struct, field
 
 from raftchaos.cluster.state.damage import DamageKey, StoredDamage

@@ -1,7 +1,5 @@
 """Notices: notifications for receivers outside the cluster. The replicated state keeps each until it is delivered."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Annotated
 

@@ -4,8 +4,6 @@ The state holds no readings, since Prometheus keeps the history. A *candidate* o
 reported that it can run the query: it has the secrets, and reaches the address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from typing import Final
 

@@ -3,8 +3,6 @@
 `raftchaos.cluster.admission.blast_radius` finds them, and `raftchaos.verdicts.wording.obstacle_text` describes them.
 """
 
-from __future__ import annotations
-
 from raftchaos.common.records.record import Count, Record
 from raftchaos.common.schema.reason import NameSample
 

@@ -3,8 +3,6 @@
 The assignment is a function of the replicated state, so all nodes agree on it without exchanging messages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from urllib.parse import urlsplit
 

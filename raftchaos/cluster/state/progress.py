@@ -13,8 +13,6 @@ follows a cut-short run lasts for the remaining time. An attempt is *late* if it
 step is then tried once more, and the new runs *supersede* the earlier ones.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterable, Sequence
 from enum import StrEnum

@@ -3,8 +3,6 @@
 Each switch closes connections, so the task waits until its service has recovered from it.
 """
 
-from __future__ import annotations
-
 from raftchaos.cluster.state.runs import Survival
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason

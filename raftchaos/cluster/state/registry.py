@@ -3,8 +3,6 @@
 `admit_node` and the other handlers that change it are in `raftchaos.cluster.state_machine.apply.nodes`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import StrEnum
 from typing import Final

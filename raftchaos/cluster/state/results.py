@@ -5,8 +5,6 @@ and optionally a hint. The codes are those of `raftchaos.common.errors`, plus `S
 receives. Except for the error and the hint, a result is part of the replicated state (see `dedup`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

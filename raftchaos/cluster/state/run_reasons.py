@@ -5,8 +5,6 @@ identifier even if it reads like a sentence, so it must not change. To reword on
 `raftchaos.verdicts.wording.explanations`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.experiments import statuses

@@ -4,8 +4,6 @@ The Raft leader *plans* a run, and grants it to a node as soon as the limits on 
 `raftchaos.cluster.state_machine.apply.transitions` lists the allowed status changes.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from raftchaos.cluster.state.obstacles import RunObstacle

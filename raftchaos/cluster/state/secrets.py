@@ -6,8 +6,6 @@ run, because the nodes need it. Whatever is shown or saved is made from `without
 A value that selects something, such as a proxy or a node, stays visible in that place: the cluster lists these names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

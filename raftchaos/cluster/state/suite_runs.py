@@ -4,8 +4,6 @@ The state machine keeps what the leader has decided and observed, and interprets
 `raftchaos.dependency_table.suite_rules`.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Annotated, Final
 

@@ -3,8 +3,6 @@
 Targets are selected once, when the experiment is submitted.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ The leader writes a summary (see `raftchaos.verdicts.assembly.summarizing`), and
 at most `limits.MAX_FINISHED_TASK_BYTES` bytes.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any, Final
 

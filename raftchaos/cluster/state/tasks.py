@@ -1,7 +1,5 @@
 """The replicated state of a task, which is an experiment that the cluster has accepted."""
 
-from __future__ import annotations
-
 from msgspec import field
 from msgspec.structs import replace
 

@@ -3,8 +3,6 @@
 `raftchaos.cluster.state_machine.unconfirmed_faults` computes them, and `unconfirmed_text` describes them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import StrEnum
 

@@ -5,8 +5,6 @@ the newest audited command. A command that repeats an earlier request or an earl
 it produces no record. Records contain no secrets, no hashes of secrets, and no keys.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The backup file format: a snapshot of the cluster's state with a version header and a checksum."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common.records import formats

@@ -16,8 +16,6 @@ Three kinds can therefore never be replaced: `Halt`, which must always work, and
 are sent before the cluster knows the node's release.
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, Final
 
 from msgspec import Raw, Struct, field

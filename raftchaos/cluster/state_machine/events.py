@@ -4,8 +4,6 @@ The replicated state machine produces events when it applies a command. An event
 index of that command, and the event's number among the events of that command.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final

@@ -6,8 +6,6 @@ that it restores.
 A run is *open* until it has ended. A slot has at most one open run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import product
 

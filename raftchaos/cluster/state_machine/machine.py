@@ -3,8 +3,6 @@
 Each entry is decoded into a command, and repeated requests are deduplicated.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from typing import Any

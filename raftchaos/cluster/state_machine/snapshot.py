@@ -4,8 +4,6 @@ The encoding is canonical: equal states give equal bytes on every peer. Peers ca
 hashing the bytes. Collections are sorted by key unless their order has a meaning.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Any, Final, NamedTuple

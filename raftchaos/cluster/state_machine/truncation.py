@@ -10,8 +10,6 @@ This module runs while Raft commands are applied, so its results must be identic
 turns a reason into a sentence, because peers that run different releases might word the sentence differently.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ A node reports the end of a run only after it has reverted the run's faults. Unt
 state, the faults are *unconfirmed*. Every command, report, page and metric takes them from `unconfirmed_faults`.
 """
 
-from __future__ import annotations
-
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.runs import UnrevertedRun
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault, UnconfirmedStatus

@@ -7,8 +7,6 @@ The gate only limits proposals. A node with an old release can still join or rej
 committed. Such a node exits when it reaches that command, so its state never diverges.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

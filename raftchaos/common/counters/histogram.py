@@ -9,8 +9,6 @@ reported as 2 m γ^b / (γ + 1), so its relative error is at most α. The bounda
 histograms merges them exactly. Any unit works; raftchaos uses milliseconds.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 Several peers form a Raft cluster. A peer *applies* a command when it executes the command's entry in the Raft log.
 """
 
-from __future__ import annotations
-
 
 class Meter:
     """A metrics sink that discards everything (a null object).

@@ -1,7 +1,5 @@
 """Per-key counters over fixed one-minute windows, in bounded memory. Callers supply the time."""
 
-from __future__ import annotations
-
 from typing import Final
 
 WINDOW_SECONDS: Final = 60.0

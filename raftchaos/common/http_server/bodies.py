@@ -3,8 +3,6 @@
 The server reads a body only after it has authenticated the client.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -6,8 +6,6 @@ A caller is *privileged* if it has more than read-only access. A *claimant* is t
 and `SingleFlight` coalesces concurrent reads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

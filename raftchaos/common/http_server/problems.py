@@ -1,7 +1,5 @@
 """Middleware that turns every error into a problem+json response (RFC 9457), never into a traceback."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Awaitable, Callable

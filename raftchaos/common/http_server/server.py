@@ -1,7 +1,5 @@
 """An HTTP server with a connection limit. When it is full, it closes unauthenticated connections first."""
 
-from __future__ import annotations
-
 import logging
 import os
 import resource

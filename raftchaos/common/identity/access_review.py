@@ -1,7 +1,5 @@
 """Kubernetes' SubjectAccessReview, which says whether a user may run experiments in a namespace."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common.identity.impersonation import Impersonation

@@ -4,8 +4,6 @@ While the peer is down or frozen, a command on its machine uses the book to reac
 presents the peer's own certificate. That gives no one new rights, because the user must be able to read the peer's key.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

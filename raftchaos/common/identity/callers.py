@@ -3,8 +3,6 @@
 A caller is a user, a program or another peer.
 """
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 from typing import Annotated, Any, Final
 

@@ -3,8 +3,6 @@
 This module reads no clock. Callers pass times as seconds since the Unix epoch.
 """
 
-from __future__ import annotations
-
 import datetime
 import hashlib
 import ipaddress

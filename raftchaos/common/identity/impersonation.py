@@ -1,7 +1,5 @@
 """The user on whose behalf an intermediary, such as the Kubernetes operator, submits an experiment."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Final
 

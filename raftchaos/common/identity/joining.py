@@ -4,8 +4,6 @@ A new peer receives a join token as its credential. The token contains the finge
 *pins* the CA: the peer accepts no other CA certificate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from typing import Final

@@ -3,8 +3,6 @@
 Files are replaced atomically, and are read only if no other user can access them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """The data directories of this user's peers on this machine, whether those peers are running, killed or stopped."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -3,8 +3,6 @@
 Each check raises a `HostEnvironmentError` whose `hint` gives the command that fixes the problem.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import stat

@@ -1,7 +1,5 @@
 """The roles of API callers. Each role includes the permissions of those listed before it."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

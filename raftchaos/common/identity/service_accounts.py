@@ -5,8 +5,6 @@ trusts the certificate authorities (CAs) that the peers have published in a Conf
 `raftchaos.node.kubernetes.account_review` is the side that checks the token.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final

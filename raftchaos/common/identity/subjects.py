@@ -3,8 +3,6 @@
 A certificate is issued either by a CA that raftchaos created, or by an *external CA*, which the user provides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final

@@ -6,8 +6,6 @@ raftchaos created, as opposed to one that the user provides.
 The explanations are messages for the user, in which "it" refers to the other side of the connection.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 import time

@@ -4,8 +4,6 @@ The listener keeps accepting connections no matter what clients send, and even a
 descriptors.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

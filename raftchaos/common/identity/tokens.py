@@ -6,8 +6,6 @@ A join token has the form `rcj1.FINGERPRINT.SECRET`. Its secret is the seed of a
 stores only the public key, so the stored data does not allow anyone to join.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac
@@ -17,6 +15,9 @@ import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
+
+lazy from cryptography.exceptions import InvalidSignature
+lazy from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.hints import InspectWith
@@ -109,8 +110,6 @@ class JoinToken:
     @property
     def public_key(self) -> bytes:
         """The Ed25519 public key, which the cluster stores."""
-        from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
         return Ed25519PrivateKey.from_private_bytes(self.seed).public_key().public_bytes_raw()
 
     @property
@@ -120,8 +119,6 @@ class JoinToken:
 
     def sign_request(self, server_certificate: bytes, request: Mapping[str, object]) -> bytes:
         """Sign a join request. The signature is valid only for this request and this server certificate (DER)."""
-        from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
         return Ed25519PrivateKey.from_private_bytes(self.seed).sign(_signed_message(server_certificate, request))
 
 
@@ -164,9 +161,6 @@ def verify_join_proof(
 
     The signature must match the token's public key, the server's certificate (DER) and the request.
     """
-    from cryptography.exceptions import InvalidSignature
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
-
     try:
         Ed25519PublicKey.from_public_bytes(public_key).verify(proof, _signed_message(server_certificate, request))
     except InvalidSignature, ValueError:

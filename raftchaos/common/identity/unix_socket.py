@@ -11,8 +11,6 @@ A socket is *stale* if its file exists but no process listens on it. Two files m
 description (`describe_peer`), and the lock of a temporary peer (see `usage_lock`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import glob
@@ -22,6 +20,7 @@ import socket
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
+lazy import hashlib
 
 from raftchaos.common.errors import HostEnvironmentError, UsageError
 from raftchaos.common.identity.usage_lock import UsageLock
@@ -76,8 +75,6 @@ def _address_stem(address: str) -> str:
     is_usable = re.fullmatch(r"[a-z0-9.:-]+", name) is not None and len(name) <= _MAX_STEM_LENGTH
     if is_usable:
         return name
-    import hashlib  # Imported lazily, so that commands start faster.
-
     return hashlib.sha256(name.encode()).hexdigest()[:32]
 
 

@@ -8,8 +8,6 @@ an owner that has ended. No task may outlast a test run, so a peer with owners w
 users. A second usage lock, on the folder of those files, counts only the owners.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from pathlib import Path

@@ -1,14 +1,11 @@
 """Parsing, formatting and classification of `HOST:PORT` addresses."""
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import ipaddress
+lazy from ipaddress import IPv4Address, IPv6Address
 
 from raftchaos.common.errors import UsageError
-
-if TYPE_CHECKING:
-    from ipaddress import IPv4Address, IPv6Address
 
 _MAX_PORT: Final = 65_535
 _MAX_CLUSTER_PORTS: Final = 64
@@ -199,8 +196,6 @@ def is_wildcard(host: str) -> bool:
 
 def _parse_ip(text: str) -> IPv4Address | IPv6Address | None:
     """Parse an IP address, or return None if it is invalid. An IPv4-mapped IPv6 address is returned as IPv4."""
-    import ipaddress  # Imported lazily, because few addresses need it.
-
     try:
         ip = ipaddress.ip_address(text)
     except ValueError:

@@ -8,8 +8,6 @@ aiohttp.
 Use `fetch` for a single request, and `BlockingConnection` to keep a connection open or to stream a response.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import select

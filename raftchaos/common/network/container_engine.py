@@ -1,7 +1,5 @@
 """The running containers of this machine, from the HTTP API of Docker or Podman."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re

@@ -3,8 +3,6 @@
 A client asks the forward proxy for a tunnel with the method CONNECT (RFC 9110, 9.3.6), and then speaks TLS through it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import socket
@@ -12,6 +10,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Final, Self
 from urllib.parse import unquote, urlsplit
+lazy from urllib.request import getproxies, proxy_bypass
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.address import HTTP_PREFIX, format_address, is_host, is_loopback
@@ -78,8 +77,6 @@ def forward_proxy_url(host: str, port: int) -> str | None:
 
     A proxy of another kind, such as SOCKS, is ignored, and so is any proxy for a loopback address.
     """
-    from urllib.request import getproxies, proxy_bypass  # Imported lazily, because most servers do not use HTTPS.
-
     url = getproxies().get("https", "")
     if not url or is_loopback(host) or proxy_bypass(format_address(host, port)):
         return None

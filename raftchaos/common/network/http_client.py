@@ -7,8 +7,6 @@ want a retry do it themselves.
 The synchronous client is in `blocking_http`.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from typing import Any

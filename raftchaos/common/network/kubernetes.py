@@ -5,8 +5,6 @@ standard library, so that raftchaos's watchdog process can use it to revert faul
 in a thread.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

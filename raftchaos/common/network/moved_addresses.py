@@ -3,8 +3,6 @@
 They are reserved for benchmarks (RFC 2544, RFC 5180), so a client that keeps one after the fault reaches no other host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from typing import Final

@@ -4,7 +4,7 @@ Each part of a rule has two forms. The peer passes the text to the program `nft`
 program, so it sends the kernel's expressions (linux/netfilter/nf_tables.h). It can import only the standard library.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - this file also runs in Python 3.11
 
 import ipaddress
 import socket

@@ -3,8 +3,6 @@
 The reaper imports this module, so it uses only the standard library.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterator, Sequence

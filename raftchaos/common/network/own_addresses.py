@@ -5,8 +5,6 @@ arrive at the peer's API, which trusts this machine more than others, and a prox
 has many spellings, so the check asks the kernel where a connection would go, instead of comparing text.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import socket

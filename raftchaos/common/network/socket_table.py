@@ -3,8 +3,6 @@
 Unlike sock_diag(7), these files need no permission to enter the namespace. All functions are blocking.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import ipaddress

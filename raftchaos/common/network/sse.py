@@ -4,8 +4,6 @@ The server writes the bytes that `encode` returns, and the client feeds the byte
 https://html.spec.whatwg.org/multipage/server-sent-events.html.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from raftchaos.common.errors import RaftchaosError

@@ -1,7 +1,5 @@
 """The numeric address of a TCP socket."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.api_body import ApiObject
 
 

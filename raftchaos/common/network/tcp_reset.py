@@ -1,7 +1,5 @@
 """The socket option with which a connection is aborted."""
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Well-known services: kinds of servers, such as Redis, that can be recognized by their port or their program."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

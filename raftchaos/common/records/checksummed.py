@@ -9,8 +9,6 @@ Without the second checksum, a corrupt length in the middle of a log would look 
 later records would be lost silently.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Files that each hold one record (a typed msgspec value), with a format version and a checksum."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 from pathlib import Path

@@ -11,8 +11,6 @@ replicated state in Raft snapshots have their own versions, which are defined in
 This module uses only the standard library, because the reaper imports it.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -4,8 +4,6 @@ Each message is a record (a typed msgspec struct), sent in one length-prefixed f
 `raftchaos.common.records.wire`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftchaos.common.records.record import Record, pack, unpack

@@ -12,10 +12,10 @@ The commands of releases before 0.4.0 have no migration, because they had other 
 `raftchaos.peer.conversion` turns such a log into a snapshot, once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
+
+lazy import msgpack
 
 Migration = Callable[[bytes], bytes]
 
@@ -36,8 +36,6 @@ def _unchanged(data: bytes) -> bytes:
 
 def _rewrite(data: bytes, convert: Callable[[Any], Any]) -> bytes:
     """Decode MessagePack, convert the plain data, and encode the result. Raises ValueError if the data is damaged."""
-    import msgpack  # Imported here, so that importing this module needs only the standard library.
-
     try:
         return bytes(msgpack.packb(convert(msgpack.unpackb(data, strict_map_key=False))))
     except (AttributeError, LookupError, TypeError, RecursionError) as error:
@@ -107,8 +105,6 @@ def take_scans_from_16(snapshot: list[Any]) -> list[dict[str, Any]]:
     Returns:
         The summaries of the finished scans, followed by the tasks of the unfinished ones.
     """
-    import msgpack
-
     scans = []
     finished_tasks = []
     for encoded_summary in snapshot[_SNAPSHOT_16_FINISHED_TASKS]:

@@ -4,8 +4,6 @@ A record's class declares the type and range of each field. `unpack` either retu
 an error, so later code never parses or validates the data again.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Annotated, Any, Final
 

@@ -7,8 +7,6 @@ This module avoids heavy imports, because the reaper depends on it to revert any
 is killed.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import time

@@ -1,7 +1,5 @@
 """The base classes of all API requests and responses, and the field types that several requests share."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -5,8 +5,6 @@ msgspec's `Meta` constraints and the classes of this module. Validation, JSON sc
 derived from these declarations.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from functools import cache
@@ -16,7 +14,7 @@ from msgspec import NODEFAULT, Struct, StructMeta, field, structs
 
 from raftchaos.common.schema.violations import Violation
 
-INTERNAL: Final = object()
+INTERNAL = sentinel("INTERNAL")
 """The annotation of a field that cannot be set in a document."""
 
 

@@ -1,7 +1,5 @@
 """The messages for validation problems, which have the form "found X, expected Y"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

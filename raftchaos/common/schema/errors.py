@@ -4,12 +4,11 @@ A `Problem` says where a document is invalid, what was found there, which rule t
 probably meant. The class `Problems` collects problems and raises them together as one `InvalidDocument`.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Any, Final, NamedTuple
+lazy import difflib
 
 from msgspec import Struct, field, to_builtins
 
@@ -283,8 +282,6 @@ def closest_match(word: str, candidates: Iterable[str]) -> str | None:
     by_normalized_spelling = {_normalize_word(candidate): candidate for candidate in candidates}
     if _normalize_word(word) in by_normalized_spelling:
         return by_normalized_spelling[_normalize_word(word)]
-    import difflib  # Imported lazily, so that commands start faster.
-
     matches = difflib.get_close_matches(
         _normalize_word(word), list(by_normalized_spelling)[:_MAX_SPELLING_CANDIDATES], n=1, cutoff=0.6
     )

@@ -6,8 +6,6 @@ its result are bounded.
 Importing this module imports Jinja2, which takes 0.1 s, so callers import it lazily.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cache, lru_cache
 from typing import Any, Final, NamedTuple

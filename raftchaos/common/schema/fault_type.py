@@ -6,8 +6,6 @@ Before a node injects a continuous fault, it writes an *undo record* to the undo
 the fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, ClassVar, Final, Literal
 

@@ -3,8 +3,6 @@
 Import this module lazily: it is slow to load, and few experiments contain a JSONPath.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 The schemas contain no `$ref`. They never allow null, because a document must omit a field that has no value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import Enum
 from inspect import cleandoc

@@ -3,8 +3,6 @@
 Each `*_RULE` constant is a phrase for error messages. It describes what the corresponding `is_*` function accepts.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

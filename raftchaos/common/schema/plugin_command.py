@@ -4,8 +4,6 @@ The first item is the file name of an executable, and the other items are its ar
 plug-in folder of the peer that runs the command.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

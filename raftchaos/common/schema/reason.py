@@ -1,7 +1,5 @@
 """The base class of reasons, and the values that reasons of all kinds use."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Self
 

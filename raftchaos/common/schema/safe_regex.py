@@ -5,16 +5,13 @@ length of the text times the size of the pattern. This module limits that produc
 is searched.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy import re2
 
 from raftchaos.common.errors import Refused
-
-if TYPE_CHECKING:
-    import re2
 
 _MAX_PATTERN_BYTES: Final = 1 << 20
 """The memory limit of a compiled pattern. Patterns such as `\\pL{900}` exceed it and are rejected."""
@@ -84,8 +81,6 @@ class Glob:
 
 def validate_regex(pattern: str) -> str | None:
     """Return why a regular expression is invalid and what to write instead, or None if it is valid."""
-    import re2
-
     try:
         _compile(pattern)
     except re2.error as error:
@@ -123,7 +118,7 @@ def extract(pattern: str, text: str) -> str | None:
     return None if value is None else value.decode(errors="replace")
 
 
-def _find(pattern: str, text: str, *, full_match: bool) -> re2._Match[bytes] | None:
+def _find(pattern: str, text: str, *, full_match: bool) -> re2._Match | None:
     regex = _compile(pattern)
     data = text.encode(errors="replace")
     find_match = regex.fullmatch if full_match else regex.search
@@ -151,9 +146,7 @@ def matches_shell_pattern(pattern: str, text: str) -> bool:
 
 
 @lru_cache(maxsize=256)
-def _compile(pattern: str) -> re2._Regexp[bytes]:
-    import re2  # Imported lazily, because few documents contain a pattern.
-
+def _compile(pattern: str) -> re2._Regexp:
     options = re2.Options()
     options.max_mem = _MAX_PATTERN_BYTES
     options.log_errors = False

@@ -4,8 +4,6 @@ A field whose value may be a credential is annotated with a `Secret`. Such value
 reports. The cluster's replicated state keeps the original values, because they are needed to run the experiment.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from functools import cache, partial

@@ -7,8 +7,6 @@ A YAML parser notices a missing quote, bracket or colon only when some later tex
 back from that place to the construct that was left open. Its messages quote no text, which might be a secret.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ problem to a `ProblemReporter` and then raises `_InvalidValueError`, so that the
 built. The remaining fields and elements are still validated, so that all problems of a document are reported at once.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 import re

@@ -1,7 +1,5 @@
 """Constrained types for the values that occur in many sections of a document: names, durations, HTTP matchers."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from typing import Annotated, Final, Literal

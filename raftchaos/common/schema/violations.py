@@ -9,8 +9,6 @@ rule describes it in the violation's `requirement`, a noun phrase that completes
 displayed, never parsed.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

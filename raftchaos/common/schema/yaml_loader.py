@@ -7,8 +7,6 @@ An unquoted `1.10` or `true` is a number or a boolean, unless its field holds te
 and so is every key. Only validation knows the type of a field; see `validate_with_typed_text`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from typing import Any, Final
 

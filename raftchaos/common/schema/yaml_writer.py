@@ -1,17 +1,16 @@
 """Writes documents as YAML that `yaml_loader` reads back unchanged."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Any
+
+lazy import yaml
 
 _YAML_NUMBER_PATTERN = r"[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?|0o[0-7]+"
 
 
 def as_yaml(documents: Sequence[Any]) -> str:
     """Serialize documents as YAML that `raftchaos run` accepts."""
-    import yaml
 
     class Dumper(yaml.SafeDumper):
         """A dumper that quotes strings such as 12e5, which YAML 1.2 reads as numbers but PyYAML leaves unquoted."""

@@ -4,8 +4,6 @@
 analyzes metrics, and the probe process, which checks the services under test.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -4,8 +4,6 @@ The command gets its own mount namespace, in which modified copies are bind-moun
 stores. Other processes are unaffected, and nothing remains after the command exits.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

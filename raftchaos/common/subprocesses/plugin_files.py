@@ -3,8 +3,6 @@
 A peer's watchdog process imports this module and must stay small, so this module must not import third-party packages.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import stat

@@ -9,8 +9,6 @@ others from taking it in that time:
   exits, so there is no lock file to clean up.
 """
 
-from __future__ import annotations
-
 import random
 import socket
 import threading

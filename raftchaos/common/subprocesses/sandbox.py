@@ -12,8 +12,6 @@ the fork.
 third-party package. The sandbox needs Linux: elsewhere, `drop_privileges` and `seal` change nothing and say so.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import json
@@ -145,8 +143,9 @@ def detect_protections() -> Protections:
 
 def _complete_lazy_imports() -> None:
     """Load what the loaded modules would import on first use, such as the part of `traceback` that formats errors."""
-    # Its lazy imports are pools of threads and processes, which a sandboxed process cannot start.
-    completed = {"concurrent.futures"}
+    # The first offers pools of threads and processes, which a sandboxed process cannot start. The others offer the
+    # public classes, which would load nearly all of raftchaos, and numpy.
+    completed = {"concurrent.futures", "raftchaos", "raftchaos.scan"}
     while pending := sys.modules.keys() - completed:
         completed |= pending
         for module in map(sys.modules.get, pending):

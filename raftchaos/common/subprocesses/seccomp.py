@@ -5,8 +5,6 @@ send signals or make new connections. A system call that is not on the allowlist
 not implement it.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import platform

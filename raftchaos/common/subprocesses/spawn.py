@@ -13,8 +13,6 @@ A lint rule forbids `subprocess` and similar APIs in all other modules. The peer
 and must stay small, so this module uses only the standard library and `raftchaos.common.system.portability`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools
@@ -27,12 +25,16 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
+lazy import asyncio
+lazy import asyncio.subprocess
+lazy import grp
+lazy import pwd
+lazy from shutil import which
+
+lazy import uvloop
 
 from raftchaos.common.system import portability
-
-if TYPE_CHECKING:
-    import asyncio.subprocess
 
 Process = subprocess.Popen[bytes]
 
@@ -124,9 +126,6 @@ def minimal_environment(extra: Mapping[str, str] | None = None) -> dict[str, str
 
 def find_program(name: str) -> str | None:
     """Return the path of an installed program that only root and this user can change, or None."""
-    # Imported lazily, because most commands run no program and shutil is slow to import.
-    from shutil import which
-
     for directory in _search_path():
         path = which(name, path=directory)
         if path is not None and (directory in _SYSTEM_DIRECTORIES or not is_replaceable_by_others(Path(path))):
@@ -172,9 +171,6 @@ def is_trusted(file: Path) -> bool:
 
 def _private_gid() -> int | None:
     """Return the user's private group, if there is one. Ubuntu, for example, lets that group write to all new files."""
-    import grp
-    import pwd
-
     try:
         user = pwd.getpwuid(os.geteuid())
         group = grp.getgrgid(user.pw_gid)
@@ -208,8 +204,6 @@ async def start_async(
     command: Sequence[str], environment: Mapping[str, str], **options: Any
 ) -> asyncio.subprocess.Process:
     """Start a process like `start`, but on the event loop."""
-    import asyncio
-
     return await asyncio.create_subprocess_exec(
         *_resolve_command(command), env=environment, **_with_safe_defaults(options)
     )
@@ -221,8 +215,6 @@ async def wait_for_output(process: asyncio.subprocess.Process, max_bytes: int) -
     This function does not wait for EOF, because the process's children may keep the pipe open. Cancellation kills the
     whole process group.
     """
-    import asyncio
-
     assert process.stdout is not None
     tail = bytearray()
     reader = asyncio.ensure_future(_read_tail(process.stdout, tail, max_bytes))
@@ -248,13 +240,10 @@ async def _read_tail(stream: asyncio.StreamReader, tail: bytearray, max_bytes: i
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """Create an event loop, using uvloop if it is installed."""
-    import asyncio
-
     try:
-        import uvloop
+        return uvloop.new_event_loop()
     except ModuleNotFoundError:
         return asyncio.new_event_loop()
-    return uvloop.new_event_loop()
 
 
 def fill_standard_streams() -> None:

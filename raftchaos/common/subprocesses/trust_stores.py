@@ -8,8 +8,6 @@ Only those variables are set that replace a client's default. `REQUESTS_CA_BUNDL
 and `GIT_SSL_CAINFO` would also replace the CA that a program has configured for one of its own servers.
 """
 
-from __future__ import annotations
-
 import ctypes
 import glob
 import hashlib

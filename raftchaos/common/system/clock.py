@@ -5,8 +5,6 @@ CLOCK_BOOTTIME, which never jumps and keeps counting while the machine is suspen
 experiments instead use the time that the Raft leader writes into the log; see `raftchaos.node.log_clock`.
 """
 
-from __future__ import annotations
-
 import time
 from functools import partial
 from typing import Protocol

@@ -1,7 +1,5 @@
 """File system helpers: atomic and durable writes, bounded reads of user-supplied paths, and lock files."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

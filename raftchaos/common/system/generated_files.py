@@ -5,8 +5,6 @@ for each file. An edited file stays, and its new version is written beside it, u
 A file of unknown origin counts as edited.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

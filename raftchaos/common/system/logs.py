@@ -9,8 +9,6 @@ not write to standard error, because it can outlive both the main process and th
 lines, and the main process collects and logs them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

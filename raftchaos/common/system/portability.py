@@ -7,8 +7,6 @@ lists what differs for users.
 Short commands and the reaper import this module, so psutil and tempfile are imported only when a fallback runs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
@@ -20,12 +18,13 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
+lazy import tempfile
+lazy from asyncio import AbstractEventLoop, BaseTransport
+
+lazy import psutil
 
 from raftchaos.common.system import syscalls
-
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop, BaseTransport
 
 IS_LINUX: Final = sys.platform == "linux"
 
@@ -83,8 +82,6 @@ def open_unnamed_file(directory: Path) -> int:
     """Return a writable descriptor of a file that disappears when it is closed. Raises OSError."""
     if IS_LINUX:
         return os.open(directory, os.O_WRONLY | os.O_TMPFILE, 0o600)
-    import tempfile
-
     with tempfile.TemporaryFile(dir=directory) as file:
         return os.dup(file.fileno())
 
@@ -131,8 +128,6 @@ def short_socket_path(path: Path) -> Iterator[str]:
         finally:
             os.close(directory_fd)
     else:
-        import tempfile
-
         # TMPDIR is not used, because it may be too long itself.
         with tempfile.TemporaryDirectory(prefix="raftchaos-link-", dir="/tmp") as private_directory:
             link = Path(private_directory, "d")
@@ -203,8 +198,6 @@ def tcp_connections() -> list[TcpConnection]:
     Raises:
         OSError, psutil.Error: The system does not list its sockets.
     """
-    import psutil
-
     if IS_LINUX:
         return [TcpConnection(row.laddr, row.raddr, row.status, row.pid) for row in psutil.net_connections("tcp")]
     connections = []
@@ -228,8 +221,6 @@ def process_ids() -> list[int]:
     """Return the IDs of all processes that this process can see."""
     if IS_LINUX:
         return [int(name) for name in os.listdir("/proc") if name.isdigit()]
-    import psutil
-
     return psutil.pids()
 
 
@@ -249,8 +240,6 @@ class ProcessInfo(NamedTuple):
 
 def inspect_process(pid: int) -> ProcessInfo | None:
     """Describe a process without /proc. Return None if it does not exist, or if this user may not inspect it."""
-    import psutil
-
     if pid <= 0:
         return None
     try:
@@ -315,8 +304,6 @@ class _PollingWatch:
     """psutil tells a process from a later one with the same ID by its start time."""
 
     def __init__(self, loop: AbstractEventLoop, pid: int, on_exit: Callable[[], None]) -> None:
-        import psutil
-
         self._loop = loop
         self._on_exit = on_exit
         try:
@@ -326,8 +313,6 @@ class _PollingWatch:
         self._timer = loop.call_later(_EXIT_POLL_SECONDS, self._poll)
 
     def kill(self) -> None:
-        import psutil
-
         with contextlib.suppress(psutil.NoSuchProcess):
             self._process.kill()
 
@@ -335,8 +320,6 @@ class _PollingWatch:
         self._timer.cancel()
 
     def _poll(self) -> None:
-        import psutil
-
         # The next poll is scheduled first, so that a passing error, such as a lack of descriptors, does not end them.
         self._timer = self._loop.call_later(_EXIT_POLL_SECONDS, self._poll)
         with contextlib.suppress(psutil.NoSuchProcess):

@@ -3,8 +3,6 @@
 The reaper imports this module, so it uses only the standard library.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

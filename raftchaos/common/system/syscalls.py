@@ -6,8 +6,6 @@ through the C library at run time instead, and behave like the functions of the 
 if no build of Python has them, in the C library.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -7,8 +7,6 @@
 - `shielded` lets work continue when its caller is cancelled.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -1,7 +1,5 @@
 """Creates sockets that the kernel attributes to another user, as firewall rules and routing policies see them."""
 
-from __future__ import annotations
-
 import ctypes
 import functools
 import socket

@@ -5,8 +5,6 @@ Any other file in YAML or JSON is reported as skipped, unless it is one of those
 experiments. Hidden files and folders are ignored.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass, field

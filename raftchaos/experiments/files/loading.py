@@ -1,7 +1,5 @@
 """Loads the documents of a user's files, with the values of their variables and the application files they name."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -15,6 +13,7 @@ from raftchaos.experiments.files.folder import API_GROUP_MARKER
 from raftchaos.experiments.spec.variables import VariableOverrides
 from raftchaos.experiments.validation.loader import ApplicationFiles, Document, load_files
 from raftchaos.probes.catalog import probe_traits
+lazy from raftchaos.faults.plugins import packages
 
 
 class WeakProbe(NamedTuple):
@@ -49,8 +48,6 @@ def load_user_files(
     except InvalidDocument:
         # A document may use a fault type from a plugin package. Loading plugins is slow, so they are loaded only after
         # validation has failed without them.
-        from raftchaos.faults.plugins import packages
-
         packages.load()
         documents = load_files(texts, overrides, application_files)
     variable_names = {name for document in documents for name in document.data["spec"].get("variables", ())}

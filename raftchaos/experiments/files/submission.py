@@ -1,7 +1,5 @@
 """Reads from loaded documents what a command has to know before it submits them, and marks repaired services."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any
 

@@ -6,8 +6,6 @@ In a write audit, each sending node records its writes in a *write log*, and lat
 data store.
 """
 
-from __future__ import annotations
-
 from raftchaos.common.schema.reason import BaseReason
 from raftchaos.experiments.reasons.observations import Observation, TooFewBaselineRequests
 from raftchaos.measurements.probe_failures import ProbeFailure

@@ -4,8 +4,6 @@ A one-shot fault has no duration. A field called `run_reason` says why a run end
 an error message from the node.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from raftchaos.common.schema.fault_type import Resource

@@ -1,7 +1,5 @@
 """The explanation of how a task ended: a category and a list of reasons."""
 
-from __future__ import annotations
-
 from typing import Self
 
 from raftchaos.common.records.record import Record

@@ -4,8 +4,6 @@ An *answer* is the result of one check by a probe. It is *good* if it meets the 
 otherwise.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from raftchaos.common.schema.reason import BaseReason

@@ -1,7 +1,5 @@
 """Reasons about a task's redirects."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.reason import BaseReason
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
 

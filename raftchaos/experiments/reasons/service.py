@@ -3,8 +3,6 @@
 `raftchaos.verdicts.evaluation.service.judge` derives the finding, and `service_sentences` words it.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -3,8 +3,6 @@
 An *exposure* describes the faults that were active. A one-shot fault has no duration.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from raftchaos.common.schema.reason import Abridged, BaseReason, NameSample

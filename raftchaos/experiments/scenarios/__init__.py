@@ -4,10 +4,10 @@ Each scenario is a commented YAML file in this directory. The scenario's name is
 `description` field is the question that the experiment answers.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
+
+lazy from raftchaos.experiments.validation.loader import load_documents
 
 _FOLDER: Final = Path(__file__).parent
 
@@ -24,6 +24,4 @@ def read_yaml(name: str) -> str | None:
 
 def descriptions() -> dict[str, str]:
     """Return each scenario's description (the question that it answers), keyed by the scenario's name."""
-    from raftchaos.experiments.validation.loader import load_documents
-
     return {name: load_documents(read_yaml(name) or "", name)[0].data["spec"]["description"] for name in names()}

@@ -4,8 +4,6 @@ The *subject* of an assertion is the probe or proxy that it applies to. The *kin
 that states its condition, such as `minSuccessRate`.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -3,8 +3,6 @@
 If a user's file defines a ChaosScenario with the name of a built-in scenario, the user's definition takes precedence.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from raftchaos.faults.spec.resolved import ResolvedFault

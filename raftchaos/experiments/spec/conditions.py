@@ -3,14 +3,13 @@
 The condition is evaluated when the step is planned, and sees the results up to that time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from raftchaos.common.schema.errors import ExpressionError, format_value
 from raftchaos.common.schema.violations import WrongType
 from raftchaos.experiments.probe_summaries import StoredProbeSummary
+lazy from raftchaos.common.schema.expressions import evaluate
 
 
 class EarlierStep(NamedTuple):
@@ -37,8 +36,6 @@ def evaluate_condition(
     Raises:
         ExpressionError: The expression cannot be evaluated, or its value is not a boolean.
     """
-    from raftchaos.common.schema.expressions import evaluate
-
     scope = {
         **variables,
         "steps": {step.name: {"status": step.status, "affected": step.affected} for step in steps},

@@ -8,8 +8,6 @@ after the change. If the hour is repeated, the job runs only the first time. The
 whereas croniter 8.0.0 runs such a job twice.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import math
@@ -18,6 +16,8 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Final
 from zoneinfo import ZoneInfo
+
+lazy from cronsim import CronSim, CronSimError
 
 from raftchaos.experiments.schedules import ScheduleTiming
 
@@ -105,8 +105,6 @@ def latest_due_ms(timing: ScheduleTiming, due_ms: int, now_ms: int) -> int:
 
 
 def _cron_times(line: str, after: datetime) -> Iterator[datetime]:
-    from cronsim import CronSim, CronSimError
-
     expanded_line = _CRON_MACROS.get(line.strip(), line)
     if len(expanded_line.split()) != 5:  # The library would also accept a sixth field for seconds.
         raise ValueError(f"found the cron line {line!r}, expected five fields, or a word such as @daily")

@@ -6,8 +6,6 @@ Validation, error messages and JSON schemas are all derived from these classes. 
 A node's peer is the raftchaos instance that runs there.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta

@@ -3,8 +3,6 @@
 A hook is declared like a probe.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `load` of an experiment: requests that raftchaos sends to a service while the experiment runs."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import field

@@ -5,8 +5,6 @@ each gets one stage. A ramp runs all stages in order. A search uses bisection to
 loses its steady state.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Annotated, Final
 

@@ -1,7 +1,5 @@
 """The `rollout` of an experiment, which repeats its steps on a growing number of nodes."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Annotated, Final
 

@@ -3,8 +3,6 @@
 A *safeguard* is a built-in protection that an experiment can disable.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta

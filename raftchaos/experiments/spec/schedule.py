@@ -3,10 +3,9 @@
 A firing normally starts a task.
 """
 
-from __future__ import annotations
-
 from datetime import datetime, tzinfo
 from typing import Annotated, Any, Final
+lazy from zoneinfo import ZoneInfo
 
 from msgspec import Meta
 
@@ -14,6 +13,7 @@ from raftchaos.common import limits
 from raftchaos.common.schema.base import Constraint, SchemaOverride, Shorthand, SpecModel
 from raftchaos.common.schema.violations import FieldConflict, InvalidValue, Violation
 from raftchaos.experiments.schedules import ScheduleTiming
+lazy from raftchaos.experiments.spec.cron import next_due_ms
 
 _ARBITRARY_TIME_MS: Final = 1_800_000_000_000
 """The time that validation uses as "now" to compute a schedule's next due time.
@@ -24,8 +24,6 @@ _MAX_MEAN_INTERVAL_SECONDS: Final = 366 * 86_400.0
 
 
 def _load_time_zone(name: str) -> tzinfo:
-    from zoneinfo import ZoneInfo  # Imported lazily, because most documents have no schedule.
-
     return ZoneInfo(name)
 
 
@@ -91,8 +89,6 @@ class ScheduleSpec(SpecModel):
     ] = 10
 
     def validate(self) -> Violation | None:
-        from raftchaos.experiments.spec.cron import next_due_ms
-
         triggers = [name for name in ("cron", "at", "mean_seconds_between") if getattr(self, name) is not None]
         if len(triggers) != 1:
             return FieldConflict("exactly one of cron, at and meanSecondsBetween")

@@ -1,7 +1,5 @@
 """The `steadyState` of an experiment: the probes that define when the service is healthy."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 

@@ -1,7 +1,5 @@
 """The `steps` of an experiment: which faults are injected, for how long, and under which condition."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any, Final, Literal
 

@@ -1,7 +1,5 @@
 """The `spec` of a ChaosSuite."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta

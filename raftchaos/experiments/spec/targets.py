@@ -1,7 +1,5 @@
 """The targets of an experiment: nodes of the cluster, or Kubernetes pods."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, Literal
 

@@ -1,7 +1,5 @@
 """Commented example documents for users to start from. Each is valid without changes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _MINIMAL: Final = """\

@@ -8,8 +8,6 @@ A value from the environment is secret. The client sends it as `{fromEnvironment
 knows what to hide, and by which name to call it.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping
@@ -29,6 +27,7 @@ from raftchaos.common.schema.violations import (
     Violation,
 )
 from raftchaos.experiments.secrets import placeholder
+lazy from raftchaos.common.schema.expressions import evaluate
 
 MAX_EXPRESSIONS: Final = 100
 """The maximum number of distinct expressions in one document. Each takes about a millisecond to compile."""
@@ -240,8 +239,6 @@ class _Renderer(Struct):
         return "".join(parts)
 
     def _evaluate(self, expression: str) -> Any:
-        from raftchaos.common.schema.expressions import evaluate
-
         if expression not in self._results:
             if len(self._results) >= MAX_EXPRESSIONS:
                 raise ExpressionError(

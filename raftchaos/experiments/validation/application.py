@@ -8,8 +8,6 @@ Expansion works on raw data, before the experiment is validated. It records wher
 problem is reported at the line that the user has to correct.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any, Final, TypeGuard

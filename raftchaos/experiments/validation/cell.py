@@ -1,7 +1,5 @@
 """Validation of the annotations that give an experiment a cell in the dependency table."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

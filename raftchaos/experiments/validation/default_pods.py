@@ -10,8 +10,6 @@ The default is an ordinary `PodRule`, so it passes the same checks as a target t
 The documents and steps are raw, so they may still be invalid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 

@@ -12,8 +12,6 @@ has a single variant. A step with `bisect` is a *bisection*, and each of its var
 stage.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence, Set
 from functools import partial

@@ -4,11 +4,8 @@ A step names a fault type or a scenario, or lists its faults inline. The step's 
 scenario, and the merged parameters are validated against the model class of each fault type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping, Sequence
 from functools import partial
-from types import MappingProxyType
 from typing import Any, Final
 
 from msgspec import Struct
@@ -226,7 +223,7 @@ def _check_unknown_parameters(
     path: Path,
     parameters: Mapping[str, Any],
     types: list[str],
-    location_hints: Mapping[str, str] = MappingProxyType({}),
+    location_hints: Mapping[str, str] = frozendict(),
 ) -> None:
     """Report parameters that belong to none of the fault types in `types`.
 

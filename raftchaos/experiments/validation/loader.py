@@ -8,8 +8,6 @@ This module reads no files. Callers should call `check_size` before reading a fi
 Every `InvalidDocument` that is raised here lists all problems at once, each with its file, field path and line.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The bodies of the HTTP API that hold a document, or the result of its validation."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, field

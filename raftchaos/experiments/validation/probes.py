@@ -9,8 +9,6 @@ Assertions are checked against the experiment's probes and steps. An assertion i
 show whether it holds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 from urllib.parse import urlsplit

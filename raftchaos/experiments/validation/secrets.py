@@ -3,8 +3,6 @@
 A value is secret if it comes from the user's environment, or if a variable supplies it to a header for credentials.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Expands a step that has a `ramp` or a `bisect` into one variant for each strength."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

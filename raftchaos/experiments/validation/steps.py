@@ -9,8 +9,6 @@ experiment.
 A step can select Kubernetes pods itself. If it does not, it inherits the selection of its experiment's spec.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple

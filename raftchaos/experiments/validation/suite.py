@@ -1,7 +1,5 @@
 """Validation of a ChaosSuite together with the documents that it contains."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Final

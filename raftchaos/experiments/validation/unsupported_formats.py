@@ -3,8 +3,6 @@
 Validation rejects such a file, and refers the user to the tables of equivalents in docs/guides/migrating.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -6,14 +6,12 @@ document arrives, and exits with its workers when they are idle. The main proces
 with the workers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 import socket
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -41,7 +39,6 @@ VALIDATION_IDLE_TIMEOUT: Final = 60.0
 """The processes that validate documents exit after this time without a document."""
 VALIDATION_QUEUE_TIMEOUT: Final = 5.0
 """A document waits at most this long for the same caller's earlier documents to be validated."""
-T = TypeVar("T")
 
 _TEXT_SOURCE_NAME: Final = "text"
 _RECEIVE_BYTES: Final = 65_536
@@ -101,7 +98,7 @@ class ValidatorPool:
         """Validate YAML text, and return either its problems or its experiments."""
         return await self.run_in_worker(caller, CheckResponse, check_text, text)
 
-    async def run_in_worker(
+    async def run_in_worker[T](
         self, caller: str, result_type: type[T], function: Callable[..., T], *arguments: object
     ) -> T:
         """Call a module-level function in a worker process, and return its result or raise its error.

@@ -4,8 +4,6 @@ Each module is named after one fault type, and defines that type's catalog entry
 the field descriptions of its parameter class in the JSON schema.
 """
 
-from __future__ import annotations
-
 from pkgutil import iter_modules
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The `address_change` fault: a dependency's name resolves to a new address, and the old one goes silent."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

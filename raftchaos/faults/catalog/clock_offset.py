@@ -3,8 +3,6 @@
 The command is started by the peer on the target machine.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -4,8 +4,6 @@ The workers are started by the peer on that node. If a control group limits the 
 toward the same limit. They leave part of it unused, so that the peer is not throttled.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

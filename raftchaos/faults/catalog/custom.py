@@ -3,8 +3,6 @@
 Together, the two executables form a *plug-in*. It is provided by the operator of the peer on the target machine.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

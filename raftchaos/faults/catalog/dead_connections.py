@@ -1,7 +1,5 @@
 """The `dead_connections` fault: the open connections to a server go silent, while new ones work."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.violations import FieldConflict, Violation
 from raftchaos.faults.parameters.host_fault_type import HostFaultType
 from raftchaos.faults.parameters.network_parameters import NetworkParameters

@@ -4,8 +4,6 @@ A safety check named `selfHarm` protects the root file system, and those on whic
 experiment can disable that check.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `disk_io_load` fault: worker processes keep a disk busy."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

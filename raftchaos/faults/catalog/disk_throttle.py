@@ -1,7 +1,5 @@
 """The `disk_throttle` fault: the disk reads and writes of selected processes are rate-limited."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `dns_failure` fault: DNS lookups time out or are refused."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal, Self
 
 from msgspec import Meta

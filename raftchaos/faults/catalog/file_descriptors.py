@@ -1,7 +1,5 @@
 """The `file_descriptors` fault: selected processes, or the whole host, run low on file descriptors."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

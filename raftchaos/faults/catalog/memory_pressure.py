@@ -3,8 +3,6 @@
 The fault is injected by the peer on that node.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from raftchaos.common.schema.fault_type import FaultParameters

@@ -1,7 +1,5 @@
 """The `network_bandwidth` fault: the traffic between the node and other hosts is rate-limited."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `network_delay` fault: the node's outgoing packets are delayed, duplicated, reordered or corrupted."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from raftchaos.common.schema.values import Milliseconds, Percent

@@ -1,7 +1,5 @@
 """The `node_cordon` fault: no new pods are scheduled on a Kubernetes node."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.faults.parameters.host_fault_type import HostFaultType
 

@@ -1,7 +1,5 @@
 """The `node_drain` fault: the pods of a Kubernetes node are evicted."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.faults.parameters.host_fault_type import HostFaultType
 

@@ -1,7 +1,5 @@
 """The `packet_loss` fault: some of the packets between the node and other hosts are dropped."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from raftchaos.common.schema.values import PositivePercent

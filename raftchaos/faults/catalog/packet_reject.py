@@ -1,7 +1,5 @@
 """The `packet_reject` fault: packets between the node and other hosts are rejected with an error."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from raftchaos.common.schema.violations import FieldConflict, Violation

@@ -1,7 +1,5 @@
 """The `partition` fault: the node is cut off from other hosts."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from raftchaos.faults.parameters.host_fault_type import HostFaultType

@@ -1,7 +1,5 @@
 """The `pod_failure` fault: pods continue to exist, but none of their containers runs."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.fault_type import FaultParameters
 from raftchaos.faults.parameters.host_fault_type import HostFaultType
 

@@ -1,7 +1,5 @@
 """The `pod_kill` fault: Kubernetes pods are deleted."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

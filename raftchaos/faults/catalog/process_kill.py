@@ -1,7 +1,5 @@
 """The `process_kill` fault: selected processes receive a signal, SIGKILL by default."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final
 
 from msgspec import Meta

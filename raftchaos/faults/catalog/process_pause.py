@@ -1,7 +1,5 @@
 """The `process_pause` fault: selected processes are frozen until the fault is reverted."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.fault_type import PulseParameter
 from raftchaos.faults.parameters.host_fault_type import HostFaultType
 from raftchaos.faults.parameters.process_selector import RequiredProcessSelection

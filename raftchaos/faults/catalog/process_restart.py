@@ -3,8 +3,6 @@
 The command must be allowed by the operator of the peer on the target machine.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Final
 

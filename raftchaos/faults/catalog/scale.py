@@ -1,7 +1,5 @@
 """The `scale` fault: a Kubernetes Deployment or StatefulSet is scaled up or down."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

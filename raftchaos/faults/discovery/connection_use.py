@@ -1,7 +1,5 @@
 """Tells how the open connections of a network namespace are used: whether they last, and whether they carry data."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable
 from typing import Final

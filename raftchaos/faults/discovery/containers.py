@@ -1,7 +1,5 @@
 """Ask Kubernetes, or else the container engine, for the names of this node's containers and the addresses to them."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterable, Sequence

@@ -10,8 +10,6 @@ dialed, and no forwarded traffic. Closing it does not wait for an RCU grace peri
 This needs CAP_NET_RAW, and CAP_SYS_ADMIN for other namespaces. Without them, nothing is observed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import selectors

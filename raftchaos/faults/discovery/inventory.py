@@ -7,8 +7,6 @@ Any user can bind a socket to an address of another host, or give that address t
 claims are dropped here, so that neither a fault nor the service map ever sees them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

@@ -3,8 +3,6 @@
 Nothing here performs I/O.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence

@@ -4,8 +4,6 @@ As in `http_observer`, a raw socket gets a copy of each delivered packet, and a 
 from port 53. This needs the same capabilities. Lookups over TCP, or through a Unix socket, are not seen.
 """
 
-from __future__ import annotations
-
 import contextlib
 import selectors
 import socket

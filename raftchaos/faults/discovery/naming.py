@@ -1,7 +1,5 @@
 """Decide to which service a process belongs: that of its container, or else its systemd unit, or else its program."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ is. It covers all network namespaces, and exists since Linux 4.16. The subscript
 so it ends with this process. It needs CAP_SYS_ADMIN.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

@@ -4,8 +4,6 @@ Any user can start any number of programs and listeners. The users therefore sha
 so that one of them cannot displace the services of the others. The result says which names it may lack.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

@@ -4,8 +4,6 @@ Only sockets that may lead to another service count: streams that have a path at
 with which a program talks to itself. All functions are blocking.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

@@ -4,8 +4,6 @@ Open connections come from the socket tables, and new ones from the kernel's tra
 the tables are sampled instead. A short connection then shows only while it is in TIME_WAIT, and without its process.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -4,8 +4,6 @@ A *workload* is the controller whose name outlasts its pods, such as a Deploymen
 several Services can lead to one workload, and one Service to several. Nothing here performs I/O.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence

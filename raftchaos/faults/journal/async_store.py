@@ -12,8 +12,6 @@ journal's lock, a file lock, excludes other processes. `_release` gives up both.
 contents and epoch. It runs on the I/O thread, and the event loop only reads them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable

@@ -5,8 +5,6 @@ The copy, called the *mirror*, lets the peer revert those faults anyway when it 
 mirror, but also ends the faults.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from functools import cached_property

@@ -8,8 +8,6 @@ report again. If the worker misses that deadline, `revert_all` returns and the w
 is the number of seconds for which failed reverts are retried.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -12,8 +12,6 @@ This module is used by the reaper (the watchdog process), by the peer at startup
 revert`. It is therefore synchronous and has few dependencies.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import os
@@ -33,6 +31,7 @@ from raftchaos.faults.journal.records import Effects, UndoRecord, UndoStep
 from raftchaos.faults.results import counters
 from raftchaos.proxy.control.socket_paths import draining_socket_paths
 from raftchaos.proxy.measurement.effects import merge_effects_by_key
+lazy from raftchaos.faults.journal.plugin_steps import find_undo_handler
 
 STEP_TIMEOUT_SECONDS: Final = 0.7
 """The time that a data plane has to respond. After a timeout, the step is retried in the next pass."""
@@ -186,8 +185,6 @@ class UndoPass:
     def _handler_for(self, name: str) -> Callable[[UndoStep], dict[str, int]]:
         if name.startswith(PLUGIN_STEP_PREFIX):
             # Reading entry points takes many modules, which the reaper otherwise does without.
-            from raftchaos.faults.journal.plugin_steps import find_undo_handler
-
             return find_undo_handler(name.removeprefix(PLUGIN_STEP_PREFIX))
         if name in _BATCH_HANDLERS:
             return lambda step: _import_handler(_BATCH_HANDLERS[name])([step])[0]

@@ -3,8 +3,6 @@
 The reaper imports this module, so it looks at the entry points alone, and needs no catalog of faults.
 """
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable
 from importlib.metadata import entry_points

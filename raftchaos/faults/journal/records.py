@@ -8,8 +8,6 @@ a MessagePack map. The key `t` of the map holds the entry's type. An `open` entr
 later `done` entry marks the run as reverted. Together they form the run's *record*.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 

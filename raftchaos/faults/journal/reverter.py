@@ -7,8 +7,6 @@ Reverting a record and marking it done in the journal are separate operations, s
 disk.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterable

@@ -14,8 +14,6 @@ The directory `undo` in the data directory contains these files:
 The reaper imports this module, so it is synchronous and has few dependencies.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib

@@ -8,8 +8,6 @@ namespace that the experiment affects. An `Impersonation` identifies that user. 
 node itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from ipaddress import ip_address

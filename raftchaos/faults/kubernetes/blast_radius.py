@@ -7,8 +7,6 @@ A target of an unknown kind is assumed to affect the selected pods or, if no pod
 Affecting the entire node requires the most privileges, so a new fault type is restricted by default.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping

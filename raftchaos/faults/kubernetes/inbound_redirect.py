@@ -6,8 +6,6 @@ Otherwise connections reach the application directly. Established connections ar
 accepted are closed when its last fault ends.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import time

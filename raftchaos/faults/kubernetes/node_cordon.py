@@ -3,10 +3,7 @@
 Its parameters are defined in `raftchaos.faults.catalog.node_cordon`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import TypeVar
 
 from raftchaos.common.errors import Refused
 from raftchaos.common.network.kubernetes import Kubernetes
@@ -15,10 +12,8 @@ from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.catalog.node_cordon import FAULT, NodeCordonParameters
 from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange
 
-P = TypeVar("P", bound=Parameters)
 
-
-class Cordon(PatchFault[P]):
+class Cordon[P: Parameters](PatchFault[P]):
     """Cordons the node on which this process runs. The target is `node:<name>`."""
 
     def plan_changes(

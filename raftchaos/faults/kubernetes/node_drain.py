@@ -6,8 +6,6 @@ The counter `affected` is the number of evicted pods. A pod that should have bee
 end counts as a miss, because a real drain would still be waiting for it.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import time

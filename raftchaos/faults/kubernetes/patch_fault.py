@@ -6,8 +6,6 @@ peer can restore the resource if this node is lost (see `remote_journal`).
 The counter `affected` is the number of resources that the fault changed.
 """
 
-from __future__ import annotations
-
 import time
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping

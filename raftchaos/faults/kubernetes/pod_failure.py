@@ -3,8 +3,6 @@
 Its parameters are defined in `raftchaos.faults.catalog.pod_failure`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raftchaos.common.errors import Refused

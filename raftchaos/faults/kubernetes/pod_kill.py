@@ -6,8 +6,6 @@ Pods that have the same controller, such as a ReplicaSet, are *siblings*. The fa
 The counter `affected` is the number of deleted pods.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Iterable, Sequence

@@ -7,8 +7,6 @@ The reaper, a watchdog process, imports this module and must stay small. The mod
 libraries.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Container

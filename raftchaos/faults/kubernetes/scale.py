@@ -3,8 +3,6 @@
 Its parameters are defined in `raftchaos.faults.catalog.scale`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -11,8 +11,6 @@ cgroup is a child of the cgroup of the peer.
 Disk I/O is limited through `io.max` and measured through `io.stat` of cgroup v2.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

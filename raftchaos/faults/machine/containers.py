@@ -3,8 +3,6 @@
 A container name is first resolved to an ID through the API of a container *engine*, Docker or Podman.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Sequence

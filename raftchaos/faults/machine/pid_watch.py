@@ -1,7 +1,5 @@
 """Watches and kills a process. Because PIDs are reused, the process is identified by both PID and start time."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -4,8 +4,6 @@ The kubelet names a pod's cgroup after the pod's UID, and gives each container a
 container's name. This module therefore needs neither the Kubernetes API nor the container runtime.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -7,8 +7,6 @@ be used, because the instructions for reverting the fault are recorded before th
 disk I/O of its descendants, including those that have exited.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -6,8 +6,6 @@ guarantees that a signal never reaches a later process with the same PID.
 The sockets on which processes listen are found through /proc/PID/net and /proc/PID/fd.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

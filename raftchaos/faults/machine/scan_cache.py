@@ -5,8 +5,6 @@ With shared scans, reverting a hundred faults at once takes about as many scans 
 This module may use only the standard library, because it is imported by the reaper, a small watchdog process.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The whole selection is refused if it matches init, a peer's own process, or a stressor.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Collection, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Find the processes of a systemd unit, and restart it, with `systemctl`."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Collection, Sequence

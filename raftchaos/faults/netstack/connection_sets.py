@@ -4,8 +4,6 @@ The reaper reads the sets back, so an undo record need not list the connections.
 use no third-party libraries.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 from collections.abc import Collection

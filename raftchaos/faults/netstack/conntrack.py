@@ -7,8 +7,6 @@ again, its packets are sent to a proxy that is gone, and its server never learns
 The function blocks, and uses the network namespace of the calling thread.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from typing import Final

@@ -1,7 +1,5 @@
 """The constants of network devices that `tun` shares with the process that delays packets."""
 
-from __future__ import annotations
-
 from typing import Final
 
 DEVICE_QUEUE_PACKETS: Final = 10_000

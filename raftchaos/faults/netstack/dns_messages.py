@@ -1,7 +1,5 @@
 """Encode DNS queries for addresses, and decode the responses (RFC 1035, section 4). The module performs no I/O."""
 
-from __future__ import annotations
-
 import struct
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final, NamedTuple

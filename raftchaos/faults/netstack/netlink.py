@@ -4,8 +4,6 @@ Requests are blocking and apply to the network namespace of the calling thread. 
 `CommandError` is raised. The module uses only the standard library.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

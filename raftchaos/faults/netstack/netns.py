@@ -7,8 +7,6 @@ The reaper, a watchdog process that reverts faults, imports this module. The mod
 third-party libraries.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

@@ -16,8 +16,6 @@ All functions are blocking. Those that take no namespace use the network namespa
 so the module must not use third-party libraries.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

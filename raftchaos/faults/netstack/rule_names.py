@@ -4,8 +4,6 @@ In each network namespace, a peer keeps all of its injections in one nftables ta
 chains are named `<injection name>.<suffix>`. Objects without a dot in their names are shared by all injections.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ cannot be completed. The reaper, a watchdog process that reverts faults, imports
 third-party libraries.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

@@ -9,8 +9,6 @@ The functions block and use the network namespace of the calling thread. They ne
 it. The reaper imports this module, so it must use no third-party libraries.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct

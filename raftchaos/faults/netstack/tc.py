@@ -17,8 +17,6 @@ All functions are blocking. The reaper, a watchdog process that reverts faults, 
 therefore stay small and use no third-party libraries.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import json

@@ -7,8 +7,6 @@ Everything here belongs to a file descriptor, and the kernel deletes it when tha
 and apply to the network namespace of the calling thread.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

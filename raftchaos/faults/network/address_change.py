@@ -4,8 +4,6 @@ It is a partition from the old addresses, plus the rules of `address_rules`. The
 dropped packets and of changed DNS records. Its parameters are defined in `raftchaos.faults.catalog.address_change`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -3,8 +3,6 @@
 Its parameters are defined in `raftchaos.faults.catalog.dead_connections`.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

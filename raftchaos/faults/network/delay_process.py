@@ -1,7 +1,5 @@
 """Start, watch and stop a `delay_worker` from the peer's main process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

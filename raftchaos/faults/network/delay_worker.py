@@ -7,8 +7,6 @@ writes its counters to standard output as JSON lines, which also serve as a hear
 The module uses no third-party library, so that the process starts quickly.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import itertools

@@ -3,8 +3,6 @@
 Its parameters are defined in `raftchaos.faults.catalog.dns_failure`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

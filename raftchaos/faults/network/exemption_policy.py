@@ -7,8 +7,6 @@ the probes to the service is never spared by default, because that would hide th
 Only `look_up` performs I/O.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ The names of an injection's nftables objects all start with the same prefix, the
 records the fault's type and its key.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterable
 from functools import partial

@@ -3,8 +3,6 @@
 Its parameters are defined in `raftchaos.faults.catalog.network_bandwidth`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common.system.threads import run_blocking

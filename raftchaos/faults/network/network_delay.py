@@ -3,8 +3,6 @@
 Its parameters are defined in `raftchaos.faults.catalog.network_delay`.
 """
 
-from __future__ import annotations
-
 from raftchaos.common.errors import RevertFailed
 from raftchaos.faults.base import EndedInjections, Host
 from raftchaos.faults.catalog.network_delay import FAULT, NetworkDelayParameters

@@ -8,8 +8,6 @@ The counter `affected` is the number of affected packets.
 packets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

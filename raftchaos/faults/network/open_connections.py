@@ -3,8 +3,6 @@
 The public functions block and use the network namespace of the calling thread. They raise `CommandError`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

@@ -3,8 +3,6 @@
 Its parameters are defined in `raftchaos.faults.catalog.packet_loss`.
 """
 
-from __future__ import annotations
-
 from raftchaos.faults.base import Host
 from raftchaos.faults.catalog.packet_loss import FAULT, PacketLossParameters
 from raftchaos.faults.network.nft_fault import PacketFilterFault

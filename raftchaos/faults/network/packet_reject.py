@@ -4,8 +4,6 @@ With TCP resets it imitates a server that has stopped, so it also resets the con
 Its parameters are defined in `raftchaos.faults.catalog.packet_reject`.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

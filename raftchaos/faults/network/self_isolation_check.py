@@ -10,8 +10,6 @@ A fault that names no port spares those connections instead (see `exemption_poli
 An experiment can turn the check off with `safety.disableSafeguards: [selfHarm]`. The module performs no I/O.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Sequence
 from typing import Final

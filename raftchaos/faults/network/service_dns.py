@@ -3,8 +3,6 @@
 All functions block. A container chooses the contents of its files, so they are read with limits.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -6,8 +6,6 @@ packets to those classes.
 The target of an injection is an interface.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Sequence
 from dataclasses import replace

@@ -8,8 +8,6 @@ deletes it. No packet reaches the device, because NAT routes each again.
 The functions block, and apply to the network namespace of the calling thread.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -3,8 +3,6 @@
 The reaper imports this module, so the module must not use third-party libraries.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The kernel drops the copies that the process does not read in time, so the insta
 group belong to sockets, and the process exits with its peer, so nothing outlives a peer that is killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import socket

@@ -1,7 +1,5 @@
 """Lists the open connections of one instance. Packets cannot show them, since an idle connection sends none."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -4,8 +4,6 @@ An *instance* is what a fault treats as one target: the processes of a service i
 label when it stops, and passes it on to the next instance that appears. All calls block.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final

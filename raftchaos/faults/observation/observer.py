@@ -4,8 +4,6 @@ One thread looks up the instances, which may wait for a container engine, Kubern
 the instances of the latest lookup, so that their seconds keep their length.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

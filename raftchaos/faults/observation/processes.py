@@ -1,7 +1,5 @@
 """Follows the processes of one instance through /proc, and learns their exit statuses from the kernel."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -6,8 +6,6 @@ example, the fault might belong to a plug-in that is installed only on another m
 the same values from the same log entry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Self
 

@@ -1,7 +1,5 @@
 """`HostFaultType`, the catalog entry of a built-in fault on hosts or pods."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.fault_type import FaultType
 
 

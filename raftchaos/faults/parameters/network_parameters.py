@@ -3,8 +3,6 @@
 These parameters select a network namespace, an interface, and the packets to affect.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import re

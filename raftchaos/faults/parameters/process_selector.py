@@ -1,7 +1,5 @@
 """The fault parameters that select processes on a node, and value types that several host-level faults share."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final
 
 from msgspec import Meta

@@ -6,8 +6,6 @@ plug-in reports as affected.
 The fault's parameters are defined in `raftchaos.faults.catalog.custom`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

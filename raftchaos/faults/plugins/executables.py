@@ -9,8 +9,6 @@ In this module, `step` is an undo step. The reaper imports this module, so the m
 libraries.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

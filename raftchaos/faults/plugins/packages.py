@@ -8,8 +8,6 @@ The reaper, a small watchdog process, imports the plug-in's module to call `undo
 have few dependencies.
 """
 
-from __future__ import annotations
-
 import importlib
 import logging
 from importlib.metadata import EntryPoint, entry_points
@@ -18,6 +16,7 @@ from typing import Final
 from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.faults.journal.plugin_steps import ENTRY_POINT_GROUP
 from raftchaos.faults.spec.registry import FAULTS
+lazy from raftchaos.faults.requirements.capabilities import REQUIREMENTS
 
 log = logging.getLogger(__name__)
 
@@ -51,9 +50,6 @@ def load() -> dict[str, str]:
 
 
 def _load_fault_type(entry_point: EntryPoint) -> FaultType:
-    # The requirements are slow to import, and most installations have no plug-in.
-    from raftchaos.faults.requirements.capabilities import REQUIREMENTS
-
     module = importlib.import_module(entry_point.value)
     fault_type = module.FAULT
     if not isinstance(fault_type, FaultType) or fault_type.type != entry_point.name:

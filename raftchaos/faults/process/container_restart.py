@@ -6,8 +6,6 @@ Each restart is one request, so the engine starts what it has stopped, even if t
 Usage: python -m raftchaos.faults.process.container_restart SOCKET CONTAINER_ID...
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from http import HTTPStatus

@@ -4,8 +4,6 @@ Neither is ever stopped and started in two steps. Its supervisor, or the operato
 so it also starts if raftchaos is killed in between. All functions and methods block.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Sequence

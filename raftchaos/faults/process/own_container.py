@@ -1,7 +1,5 @@
 """Tell whether this process is what keeps a container running. When it exits, all other processes there are killed."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

@@ -5,8 +5,6 @@ The counter `affected` is the number of affected processes.
 The fault's parameters are defined in `raftchaos.faults.catalog.process_kill`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import signal

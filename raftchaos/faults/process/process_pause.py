@@ -5,8 +5,6 @@ Each injection affects one process. The counter `affected` is 1 if the process w
 The fault's parameters are defined in `raftchaos.faults.catalog.process_pause`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import time

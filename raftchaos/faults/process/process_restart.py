@@ -7,8 +7,6 @@ parameters `service` and `dependency`.
 The fault's parameters are defined in `raftchaos.faults.catalog.process_restart`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -3,8 +3,6 @@
 They count as replaced when at least as many new processes are running and listening on the same sockets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ A successful send proves nothing, because the process may ignore or block the si
 against the signal masks in /proc/PID/status.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import time

@@ -3,8 +3,6 @@
 This module may use only the standard library, because it is imported by the reaper, a small watchdog process.
 """
 
-from __future__ import annotations
-
 import signal
 from typing import Any
 

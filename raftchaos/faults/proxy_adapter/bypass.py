@@ -10,15 +10,13 @@ administrator's shell. The peer's own processes are excluded too.
 Only processes that share the peer's network namespace, and whose open files the peer may read, can be seen.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from ipaddress import ip_address
-from typing import Final, TypeVar
+from typing import Final
 
 from raftchaos.common.errors import NotFound
 from raftchaos.common.network.address import is_wildcard_domain, parse_address, parse_service
@@ -29,8 +27,6 @@ from raftchaos.faults.netstack.netns import CommandError
 from raftchaos.faults.netstack.sock_diag import Endpoint, TcpSocket
 from raftchaos.faults.selection import host_resolver
 from raftchaos.proxy.results.coverage import MissCause
-
-T = TypeVar("T")
 
 _INSPECTION_TIMEOUT_SECONDS: Final = 0.5
 """How long an injection or a revert waits for the inspection. It is a quarter of the time that either may take."""
@@ -68,7 +64,7 @@ class BypassDetector:
         self.sources = sorted(set(bypasses))
         return {MissCause.PROXY_BYPASSED.value: len(bypasses)} if bypasses else {}
 
-    async def _inspect(self, inspection: Callable[[], list[T]]) -> list[T]:
+    async def _inspect[T](self, inspection: Callable[[], list[T]]) -> list[T]:
         """Run a blocking inspection. A failure gives an empty result, because it must not hold up the fault."""
         try:
             async with asyncio.timeout(_INSPECTION_TIMEOUT_SECONDS):

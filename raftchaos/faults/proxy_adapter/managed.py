@@ -7,8 +7,6 @@ starts a proxy there and redirects the connections to that proxy.
 The target of an injection is a proxy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final

@@ -10,8 +10,6 @@ The undo journal has an open record for each run that may still be active, and a
 reverted. `ReaperJournal` does all file I/O in one thread and caches the open records, so a hung disk blocks no revert.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import fcntl

@@ -13,8 +13,6 @@ Messages are framed by `raftchaos.common.records.wire`. There are four requests:
   is alive.
 """
 
-from __future__ import annotations
-
 import contextlib
 import selectors
 import socket

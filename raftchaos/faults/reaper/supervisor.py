@@ -4,8 +4,6 @@ The supervisor keeps a reaper running and sends it each renewal of the lease. A 
 confirmed it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -6,8 +6,6 @@ systemd implements `IPAddressAllow=` and `IPAddressDeny=` this way. The proxy ru
 All functions block.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

@@ -4,8 +4,6 @@ A connection pool would otherwise never meet a fault. The kernel can tell whethe
 not whether a transaction is open.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Collection

@@ -1,7 +1,5 @@
 """Gives the connections of a redirect a short time to become idle, before its revert closes the rest."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

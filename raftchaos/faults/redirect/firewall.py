@@ -5,8 +5,6 @@ cgroups, nor its supplementary groups, nor a mark that it sets. A firewall that 
 it refuses without the redirect, or refuse one that it admits. Rules are not evaluated: any such match counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, assert_never

@@ -6,8 +6,6 @@ of rules. Only those that contain certain bytes are parsed.
 All functions block, and use the network namespace of the calling thread.
 """
 
-from __future__ import annotations
-
 import enum
 import errno
 import socket

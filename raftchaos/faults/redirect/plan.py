@@ -2,8 +2,6 @@
 
 All calls block."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Collection, Sequence

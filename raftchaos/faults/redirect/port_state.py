@@ -1,7 +1,5 @@
 """The state that is shared by all proxy faults on one port of a pod."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ The first fault starts the redirect. In a task, that is the internal fault `redi
 redirect with the last fault, whoever reverts that, so no rule needs an undo step.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -6,8 +6,6 @@ functions block, and raise `CommandError`, `NamespaceGoneError` or `OSError`.
 Each socket is put on the caller's `ExitStack`, because a caller that is cancelled meanwhile never gets the result.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import secrets

@@ -3,8 +3,6 @@
 No function logs in to a server. All of them block, and raise `CommandError` or `NamespaceGoneError`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import select

@@ -1,7 +1,5 @@
 """The undo step for the files of a redirect. The reaper imports this module, so it uses no third-party library."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from typing import Any

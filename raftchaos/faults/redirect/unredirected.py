@@ -4,8 +4,6 @@ Only new connections can be redirected to the proxy in a pod. A client that keep
 and gRPC clients do, continues to reach the application directly.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable

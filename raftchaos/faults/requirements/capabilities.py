@@ -8,8 +8,6 @@ start whether the node offers it. Those that depend on the target are asked for 
 run too. A check without a result refuses nothing.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import time

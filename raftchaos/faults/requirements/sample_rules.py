@@ -4,8 +4,6 @@ The samples come from the functions that generate the real scripts, so they cann
 reserved for documentation.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ of what is missing, or None. If it could not be carried out, which says nothing 
 `InconclusiveTrialError`. All functions block.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Callable

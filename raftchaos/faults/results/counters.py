@@ -4,8 +4,6 @@ The counter `affected` says how many things (such as packets or processes) a fau
 did nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 

@@ -3,8 +3,6 @@
 Like `raftchaos.cluster.state.run_reasons`, they are stored identifiers, and must not change.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 TARGET_REPLACED: Final = "something has taken the place of its target"

@@ -1,7 +1,5 @@
 """The inventory of one node: its services, their addresses, and the connections that they opened."""
 
-from __future__ import annotations
-
 import zlib
 from enum import StrEnum
 from typing import Final

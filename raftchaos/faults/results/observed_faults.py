@@ -1,7 +1,5 @@
 """The faults that are found on a machine, compared with its undo journal."""
 
-from __future__ import annotations
-
 from typing import ClassVar, Final
 
 from msgspec import field

@@ -1,7 +1,5 @@
 """The service map: the services of all nodes, and which of them calls which."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The loss of a target while a run was active. A fault ends with its target, such as a process or a pod."""
 
-from __future__ import annotations
-
 from raftchaos.common.records.record import Count, Record
 
 

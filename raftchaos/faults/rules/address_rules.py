@@ -7,8 +7,6 @@ The *return* precedes the revert. The name then leads to the old address again, 
 there from the start and wait for a set to be filled, because that cannot bring back rules that the reaper has deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ The rules come first in each of the injection's base chains. They accept a packe
 concerned: the host's firewall and other faults still see it. `exemption_policy` decides what is spared.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from dataclasses import dataclass
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ The rules come before all others for what the instance sends, and after all othe
 see the addresses that it dials, what it sends into a fault, and only what a fault lets through. They change no packet.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Generate nftables conditions on the first bytes of a packet's payload. The module performs no I/O."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _UDP_HEADER_BYTES: Final = 8

@@ -1,7 +1,5 @@
 """Generate the nftables rules that lead connections to a proxy. The module performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

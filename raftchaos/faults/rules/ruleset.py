@@ -15,8 +15,6 @@ The rules see the same addresses as a local process, because the output chain ru
 chain runs after source NAT.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 from collections.abc import Iterable, Mapping, Sequence

@@ -7,8 +7,6 @@ The kernel finds the cgroup of a packet in both directions. It knows the user on
 the program closes the socket. The connections of a user are therefore recorded in a set as they send packets.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from typing import Final

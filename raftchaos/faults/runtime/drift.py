@@ -9,8 +9,6 @@ Reading back takes time, so neither applies to a fault that was being injected o
 An injection's key, `<run>#<index>`, identifies the fault within the run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping, Sequence

@@ -3,17 +3,12 @@
 Unexpected exceptions are converted to `RaftchaosError`, which callers already handle.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING
 
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError
-
-if TYPE_CHECKING:
-    from raftchaos.faults.base import Fault
+lazy from raftchaos.faults.base import Fault
 
 log = logging.getLogger(__name__)
 

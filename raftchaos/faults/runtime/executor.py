@@ -10,8 +10,6 @@ The agent calls this module, to start and end runs as the cluster decides. The c
 lease, or raises `Refused` if the run may not inject now.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Creates the implementation of a fault type from its name."""
 
-from __future__ import annotations
-
 import importlib
 
 from raftchaos.common.errors import HostEnvironmentError

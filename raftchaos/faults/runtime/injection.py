@@ -3,8 +3,6 @@
 `lease_end` is the time at which faults must end, unless the cluster grants more time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

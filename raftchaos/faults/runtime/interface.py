@@ -1,7 +1,5 @@
 """The interface through which the agent of a peer injects and reverts the faults of its runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol

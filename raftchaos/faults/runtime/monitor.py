@@ -12,8 +12,6 @@ There are three such events:
 `FaultMonitor` detects the first two.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -6,8 +6,6 @@ The data comes from polling the Kubernetes API. Polling is best effort: it never
 skipped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

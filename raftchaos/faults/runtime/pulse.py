@@ -4,8 +4,6 @@ A schedule is a sequence of *beats*, the periods during which the fault is activ
 starts.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from typing import NamedTuple

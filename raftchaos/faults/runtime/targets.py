@@ -5,12 +5,10 @@ before the cluster's leader lets the step start, and when its faults are injecte
 `Fault.resolve`, so no fault can bypass the permission check or the safeguards for traffic.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raftchaos.common import limits
 from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
@@ -26,7 +24,6 @@ from raftchaos.proxy.control.interface import ProxyControl
 
 TARGET_LOOKUP_TIMEOUT: Final = 10.0
 """A slower lookup counts as hung, for example on a file system whose server is gone."""
-T = TypeVar("T")
 
 
 class DecodedFault(NamedTuple):
@@ -116,7 +113,7 @@ class TargetResolver:
         node_context = NodeContext(self._node, (), pods=step.pods_on(self._node))
         await self._run_in_thread(lambda: self._authorize(target, parameters, node_context, step), step)
 
-    async def _run_in_thread(self, work: Callable[[], T], step: ResolvedStep) -> T:
+    async def _run_in_thread[T](self, work: Callable[[], T], step: ResolvedStep) -> T:
         try:
             async with asyncio.timeout(TARGET_LOOKUP_TIMEOUT):
                 return await asyncio.get_running_loop().run_in_executor(self._threads, work)

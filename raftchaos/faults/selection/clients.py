@@ -4,8 +4,6 @@ The *neighbors* of a service are the other programs in its network namespace. Th
 of a socket, but not its process, so one of the two must belong to the service alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import PurePosixPath
 

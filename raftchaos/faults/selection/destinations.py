@@ -4,8 +4,6 @@ A rule in the client's namespace sees an address before any NAT. So the addresse
 published port or a ClusterIP, count as well as those on which it listens.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence, Set
 from ipaddress import ip_address

@@ -5,8 +5,6 @@ needs other rules is a lost target: a new namespace needs its own undo record an
 again on the replacement (`raftchaos.faults.runtime.monitor`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

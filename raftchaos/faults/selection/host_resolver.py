@@ -1,7 +1,5 @@
 """Resolves the host names in a fault's parameters, both before the fault is injected and while it is active."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import logging

@@ -3,8 +3,6 @@
 The errors name no Kubernetes workload, because their reader may have no access to its namespace.
 """
 
-from __future__ import annotations
-
 import difflib
 import itertools
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Resolves a selection to the clients on this node and to the addresses that they dial."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -3,8 +3,6 @@
 A *target name*, such as `network:eth0,port=80`, identifies what a fault affects.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import json

@@ -1,7 +1,5 @@
 """Describes selected traffic for a dry run."""
 
-from __future__ import annotations
-
 from pathlib import PurePosixPath
 
 from raftchaos.common.network.tcp_address import TcpAddress

@@ -7,8 +7,6 @@ It also explains why a fault changed nothing. These explanations are derived fro
 counters that the fault collected while it was active.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ To a node, a redirect is a step with one internal fault. The replicated state ma
 read the fault catalog.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

@@ -7,8 +7,6 @@ The entries describe only how faults are written in experiment documents. The im
 and `raftchaos.proxy.faults`.
 """
 
-from __future__ import annotations
-
 from collections import UserDict
 from importlib import import_module
 from typing import Final

@@ -3,8 +3,6 @@
 A *bisection* searches for the strength at which a fault breaks the service.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Annotated, Any, Final

@@ -1,7 +1,5 @@
 """The safeguard that keeps a fault from harming raftchaos itself, and the hint on how to switch it off."""
 
-from __future__ import annotations
-
 from typing import Final
 
 SELF_HARM: Final = "selfHarm"

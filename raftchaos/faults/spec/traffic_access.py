@@ -5,8 +5,6 @@ A fault only describes the *access* that it needs to a target, whether it uses a
 nodes a task may use, and which services its names stand for, is decided by its environment before that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """The network traffic on which a task's verdict rests, as far as a packet fault needs to know it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 from urllib.parse import urlsplit

@@ -6,8 +6,6 @@ An injection's undo step contains the token of its worker. The counter `affected
 nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -3,8 +3,6 @@
 The command is started by a stressor. The fault's parameters are defined in `raftchaos.faults.catalog.clock_offset`.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -4,8 +4,6 @@ The stressor is a group of busy processes that are separate from the peer. The f
 `raftchaos.faults.catalog.cpu_load`.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from typing import Any

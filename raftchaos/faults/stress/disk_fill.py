@@ -4,8 +4,6 @@ The stressor takes up the space by growing a file. The *floor* is the space that
 are defined in `raftchaos.faults.catalog.disk_fill`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 The fault's parameters are defined in `raftchaos.faults.catalog.disk_io_load`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.common import limits

@@ -6,8 +6,6 @@ operations.
 The fault's parameters are defined in `raftchaos.faults.catalog.disk_throttle`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Collection

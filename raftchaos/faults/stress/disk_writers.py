@@ -4,8 +4,6 @@ A database keeps its files open, which /proc shows. A program that opens a file 
 it writes, so the file system is also watched for a moment with fanotify(7). Programs that write rarely can be missed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -5,8 +5,6 @@ The fault either lowers the RLIMIT_NOFILE of selected processes or runs a stress
 The fault's parameters are defined in `raftchaos.faults.catalog.file_descriptors`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

@@ -6,8 +6,6 @@ the amount that a non-root user can use, within the directory's quota.
 A stressor writes only to a directory that has passed `check_writable`. The fault's target is `path:<directory>`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Container, Iterable

@@ -11,8 +11,6 @@ If a fault targets a Kubernetes pod, the pod's cgroups are measured instead of t
 `cgroups.uses_other_process()` returns True.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

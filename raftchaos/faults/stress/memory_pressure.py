@@ -3,8 +3,6 @@
 The fault's parameters are defined in `raftchaos.faults.catalog.memory_pressure`.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.common.errors import Refused

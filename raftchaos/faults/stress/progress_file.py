@@ -3,8 +3,6 @@
 The process that reverts the fault can read the file even after the worker has been killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Format byte counts for messages."""
 
-from __future__ import annotations
-
 
 def format_bytes(size: int) -> str:
     """Return a byte count with a binary unit, such as `1.5 GiB`."""

@@ -6,8 +6,6 @@ effect.
 This module may use only the standard library, because the reaper imports it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

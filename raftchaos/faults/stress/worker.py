@@ -17,8 +17,6 @@ Each further line holds a new deadline, which extends the lease. The worker rele
 deadline passes, standard input is closed, or the main process dies.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

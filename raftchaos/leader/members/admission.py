@@ -3,8 +3,6 @@
 It also answers a peer that asks to rejoin.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raftchaos.client.messages.autopilot import RejoinBody

@@ -1,7 +1,5 @@
 """Makes the changes of members that `raftchaos.cluster.autopilot` decides on, and hands over a stopping peer's vote."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -3,8 +3,6 @@
 `raftchaos.cluster.autopilot.members` explains why the leader polls before it changes the members.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable

@@ -10,8 +10,6 @@ Removals and promotions are answered once they are complete, and the peer that w
 interrupts a join in progress, because the join may be waiting for a peer that never connects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

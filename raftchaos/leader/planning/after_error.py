@@ -5,8 +5,6 @@ The task is first wound down. That reverts its faults, and puts into the log tha
 round of planning succeeds.
 """
 
-from __future__ import annotations
-
 from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state.progress import Progress
 from raftchaos.cluster.state.tasks import Task

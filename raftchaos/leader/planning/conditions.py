@@ -7,8 +7,6 @@ Several steps can share a condition. `when.step_index` is the index of the step 
 Each of the steps runs only if the result equals its own `when.expected_value`, which is False for an `else` step.
 """
 
-from __future__ import annotations
-
 from raftchaos.cluster.admission.estimate import step_status
 from raftchaos.cluster.state.progress import Progress
 from raftchaos.experiments.probe_summaries import StoredProbeSummary

@@ -3,8 +3,6 @@
 A dry run calls the same admission and planning functions as a real submission, so the two cannot disagree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec.structs import replace

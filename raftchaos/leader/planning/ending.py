@@ -5,8 +5,6 @@ The leader computes the verdict and the summary from the replicated state, and t
 first, the command is refused, and the next round of planning computes the verdict again. So does a new leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ The leader marks hooks as due in the replicated log. A node then calls the hooks
 reports the results.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.cluster.state import run_reasons

@@ -8,8 +8,6 @@ iteration is over.
 A planned run is an *offer*, which expires if no node asks to start it in time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from itertools import pairwise
 from typing import Final

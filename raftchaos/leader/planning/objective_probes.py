@@ -4,8 +4,6 @@ This happens whenever a task is submitted, also by a schedule or a rerun. A runn
 with which it began. The submitter gains no rights, since they could have written the same probe themselves.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.cluster_state import ClusterState

@@ -7,8 +7,6 @@ refuses commands that have already been applied. The planner iterates in sorted 
 To *wind down* a task is to revert its faults and end it early.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

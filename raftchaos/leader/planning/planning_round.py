@@ -1,7 +1,5 @@
 """The inputs that all parts of the planner share."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raftchaos.cluster.state.cluster_state import ClusterState

@@ -9,8 +9,6 @@ order is therefore:
 4. The redirects end, and the service recovers from that, so that the next task does not see its errors.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

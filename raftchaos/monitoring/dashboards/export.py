@@ -1,7 +1,5 @@
 """Export of the bundled Grafana dashboards, provisioning files and Prometheus rules to a folder."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

@@ -10,8 +10,6 @@ The job asks peers for the list of all nodes (`http_sd_configs`), and verifies e
 Prometheus reads the files of the CA and the token again whenever it uses them, so replacing them needs no reload.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

@@ -1,7 +1,5 @@
 """The counters and histograms that a peer's components update, starting from zero when the peer starts."""
 
-from __future__ import annotations
-
 from raftchaos.common.counters.histogram import FixedBucketHistogram
 from raftchaos.common.counters.interface import Meter
 from raftchaos.monitoring.metrics.catalog import BY_NAME

@@ -3,8 +3,6 @@
 The `catalog` package declares every family.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final

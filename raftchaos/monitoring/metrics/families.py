@@ -4,8 +4,6 @@ Plain values are far cheaper to build and to compare than the library's objects,
 type, labels and description of each metric are looked up by its name in the `catalog` package.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 

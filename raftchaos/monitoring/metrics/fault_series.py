@@ -6,8 +6,6 @@ The *wanted* faults are those that should be active according to the undo journa
 are actually active on the machine. A periodic *drift check* compares the two sets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults

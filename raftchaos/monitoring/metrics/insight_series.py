@@ -3,8 +3,6 @@
 A value that is unknown is not exported. The alert rules rely on this to tell a takeover from a recovery.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple

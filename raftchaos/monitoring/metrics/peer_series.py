@@ -3,8 +3,6 @@
 The `catalog` package declares and describes each family.
 """
 
-from __future__ import annotations
-
 import math
 import platform
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The interface through which the metrics exporter reads a peer's current values when Prometheus scrapes them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol

@@ -6,8 +6,6 @@ tasks.
 The `catalog` package declares and describes each family.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -9,11 +9,9 @@ With `only: failures`, a receiver is not notified of suite runs that passed, or 
 webhook's secret key. Both files are read at startup.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from raftchaos.common import limits
@@ -29,9 +27,7 @@ from raftchaos.common.schema.violations import (
     Violation,
     WrongType,
 )
-
-if TYPE_CHECKING:
-    from raftchaos.common.schema.errors import Origin, Problems
+lazy from raftchaos.common.schema.errors import Origin, Problems
 
 WEBHOOK: Final = "webhook"
 SLACK: Final = "slack"

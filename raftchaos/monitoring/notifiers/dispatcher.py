@@ -7,8 +7,6 @@ leader dies in between, its successor sends the notice again with the same ID. A
 ones, and a failing receiver does not block other receivers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The request is sent as a probe of the type `http`. Probes normally check service
 here because they run in a sandboxed process, so the receiver's untrusted response is parsed in the sandbox.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 from urllib.parse import urlsplit

@@ -5,8 +5,6 @@ run the same raftchaos version. Only the signature changes, because it includes 
 run shrinks if the cluster has dropped that run's details meanwhile.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json

@@ -4,8 +4,6 @@ The notice has the run's counts. The rest comes from the run's view, and is left
 Each list has at most `max_items` items, so that the sender can shorten a body that is too long.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

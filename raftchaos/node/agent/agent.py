@@ -7,8 +7,6 @@ from the cluster, injects and reverts their faults through the executor, and rep
 delays an injection or a revert to wait for the cluster to acknowledge a report.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Coroutine

@@ -6,8 +6,6 @@ Collection begins with the last idle seconds before a task, which show the servi
 fixed budget is spent, and resumes with a new budget when the last fault has ended.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final

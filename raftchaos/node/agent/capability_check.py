@@ -9,8 +9,6 @@ target once the registry marks it as down. Without a quorum the check does not w
 submitted anyway.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping, Sequence

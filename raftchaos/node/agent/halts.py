@@ -8,8 +8,6 @@ peer may be able to store the halt sooner. A peer forgets a halt once the replic
 *lifted*, that is, cancelled.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

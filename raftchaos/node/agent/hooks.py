@@ -6,8 +6,6 @@ A hook is attempted up to three times. Delivery is at least once: if this node f
 Every call of an HTTP hook carries the hook's key, `TASK/PHASE/INDEX`, in the `Raftchaos-Id` header.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

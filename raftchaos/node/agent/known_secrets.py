@@ -1,7 +1,5 @@
 """Tracks the secret values of all stored experiments, which this peer hides in its log and its traffic statistics."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Collection
 from typing import Final

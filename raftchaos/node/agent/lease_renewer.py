@@ -1,7 +1,5 @@
 """Renews this node's lease by pinging the leader, and notifies listeners of renewals and expiry."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol

@@ -1,7 +1,5 @@
 """Cancels the tasks of owners that have ended, such as a killed test process; see `common.identity.usage_lock`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Final

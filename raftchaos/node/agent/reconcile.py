@@ -11,8 +11,6 @@ decision. The rules for runs have been verified with a model checker, and each r
 module.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping, Set
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 The observer sees only the sizes of replies, and a service may hide an error from its clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 A peer's entry in the registry is called a node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ The requests travel over the Raft connections, as a halt does, so they reach eve
 quorum. They change nothing. `raftchaos.client.reverts.confirmation` draws the conclusion.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable

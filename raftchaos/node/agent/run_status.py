@@ -7,8 +7,6 @@ A node reports on a run by *proposing* a command to the replicated log. `RunRepo
 proposals, and makes their retries idempotent.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from dataclasses import dataclass, field

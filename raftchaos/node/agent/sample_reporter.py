@@ -9,8 +9,6 @@ Samples are numbered, and are resent until the leader acknowledges them. They st
 so that they can all be sent again to a new leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ The node keeps these records, and not the leader, so that a new leader gets them
 uses them only after the new task's own records have shown that the service still behaves in the same way.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 from dataclasses import dataclass

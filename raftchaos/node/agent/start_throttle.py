@@ -3,8 +3,6 @@
 A node asks the cluster before it starts a run. The cluster refuses if starting the run would exceed the blast radius.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

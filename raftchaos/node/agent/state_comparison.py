@@ -10,8 +10,6 @@ snapshot has carried it past the index, or if it runs another release, which may
 Nothing is written to the log, because the peers could disagree about that entry too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import defaultdict

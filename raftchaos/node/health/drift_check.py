@@ -7,8 +7,6 @@ The comparison finds two kinds of discrepancy, both of which are used only for m
   task and this node has no lease.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -6,8 +6,6 @@ the run queue says for how long. A kernel without PSI has only the run queue. If
 and the lag of this process's event loop is the only sign of an overload.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Computes this node's warnings from the latest results of its analyst, its objectives and its health score."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Protocol
 

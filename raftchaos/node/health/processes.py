@@ -1,7 +1,5 @@
 """The IDs, resource usage and restart counts of a peer's processes."""
 
-from __future__ import annotations
-
 import os
 from typing import Protocol
 

@@ -7,8 +7,6 @@ including the reaper.
 `ReadinessMonitor` suspends the replica while the disk is full, and resumes it when there is space.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -5,8 +5,6 @@ its status. Any other peer gets all reports from the leader in one message. Whil
 in for it. Only the Raft connections are used, and nothing is replicated.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

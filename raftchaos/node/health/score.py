@@ -3,8 +3,6 @@
 This code runs in the node's main process.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import deque

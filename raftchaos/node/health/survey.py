@@ -4,8 +4,6 @@ The other nodes are not asked: the survey consists of what they have reported (`
 An insight may be minutes old, so its sentences are made again, with times that count from the present.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Keeps the address book in the data directory up to date (see `raftchaos.common.identity.address_book`)."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -6,8 +6,6 @@ reads that message, but keeps the other end open for the restarted peer. So the 
 checked, even if the file has been edited again, or if another program has tried to take a port.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket
@@ -21,6 +19,9 @@ from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.network.address import parse_address
 from raftchaos.node.config import PeerSettings
+
+# A start must reach the reaper without loading cryptography.
+lazy from raftchaos.common.identity.keystore import AUTHORITIES_FILE, KEYSTORE_DIRECTORY
 
 SOCKET_VARIABLE: Final = "RAFTCHAOS_RELOAD_SOCKET"
 """The descriptor of the check's or the restarted peer's end of the socket pair."""
@@ -48,9 +49,6 @@ class RunningSettings(msgspec.Struct, frozen=True):
     @classmethod
     def of(cls, settings: PeerSettings) -> RunningSettings:
         """Return the relevant part of a peer's settings."""
-        # This is imported late, because a start must reach the reaper without loading cryptography.
-        from raftchaos.common.identity.keystore import AUTHORITIES_FILE, KEYSTORE_DIRECTORY
-
         addresses = (settings.listen, settings.raft_listen, settings.toxiproxy_listen)
         ca_file = settings.tls_ca or settings.data_dir / KEYSTORE_DIRECTORY / AUTHORITIES_FILE
         folders = {"plugins": settings.plugins, "secrets": settings.secrets}

@@ -7,8 +7,6 @@ itself is never sent. `raftchaos.leader.members.admission` is the side that answ
 A pod in Kubernetes needs no join token: it presents its service account instead (`pod_join`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

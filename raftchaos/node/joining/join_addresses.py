@@ -1,7 +1,5 @@
 """Tries the addresses of `--join` in turn, until a peer of the cluster answers."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

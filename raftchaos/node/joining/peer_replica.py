@@ -1,7 +1,5 @@
 """The Raft replica of a running peer, which adds the checks that need the node registry."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Container, Mapping

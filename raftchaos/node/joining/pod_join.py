@@ -4,8 +4,6 @@ All pods of an installation start at once and with the same options. Only the fi
 cluster, and only if there is no sign of an earlier one. Otherwise the loss of its volume would split the installation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

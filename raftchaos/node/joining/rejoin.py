@@ -8,8 +8,6 @@ A peer that is asked and has no leader itself connects to the one that asks. Tha
 have all got new addresses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

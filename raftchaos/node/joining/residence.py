@@ -5,8 +5,6 @@ another address, as does a host that has merely got a new one. The data director
 where it last ran with the right to vote. "Moves and copies" in `raftchaos/raft/DESIGN.md` has the rules.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import ipaddress

@@ -4,8 +4,6 @@ A TokenReview tells which account and pod a token belongs to. A SubjectAccessRev
 `Permission`. No account is named here, so deleting a RoleBinding takes the access away.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from dataclasses import dataclass

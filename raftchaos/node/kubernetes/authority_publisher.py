@@ -1,7 +1,5 @@
 """Publishes the cluster's certificate authorities (CAs) in Kubernetes, from where its pods learn whom to trust."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Final

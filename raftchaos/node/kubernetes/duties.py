@@ -1,7 +1,5 @@
 """Connects the parts that a peer has only in Kubernetes."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Coroutine, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds out whether a peer's Kubernetes node belongs to the control plane, so that target selection can spare it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Final

@@ -3,8 +3,6 @@
 A node is *lost* if the raftchaos cluster has marked it as failed or has removed it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping

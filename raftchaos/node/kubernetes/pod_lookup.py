@@ -11,8 +11,6 @@ The *default rule* stands in for a missing target (`raftchaos.experiments.valida
 asked for no pod in particular, so it passes over the pods that another rule would be refused for.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import cache, partial

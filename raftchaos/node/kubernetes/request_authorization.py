@@ -3,8 +3,6 @@
 `raftchaos.faults.kubernetes.authorization` checks the faults. As there, the namespace "" stands for the node itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any

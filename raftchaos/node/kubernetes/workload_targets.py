@@ -4,8 +4,6 @@ The experiment then targets pods like any other. So their opt-in, the rights of 
 search for replacements apply, however the pods were named.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from msgspec.structs import replace

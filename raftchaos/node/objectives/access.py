@@ -7,8 +7,6 @@ therefore holds that report back until each of them has either confirmed its acc
 server is down for all peers, the objectives stay where their readings and their last warnings are.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

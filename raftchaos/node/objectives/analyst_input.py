@@ -1,7 +1,5 @@
 """Delivers readings to the analyst, one message at a time, after what the analyst needs to interpret them."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from typing import Final

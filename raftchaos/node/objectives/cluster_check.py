@@ -1,7 +1,5 @@
 """Tries queries on other peers: that of a new objective, and the test of access that precedes a takeover."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Mapping, Set

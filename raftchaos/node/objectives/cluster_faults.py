@@ -3,8 +3,6 @@
 A redirect counts as a fault, because its start and its end close connections, which can fail requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 

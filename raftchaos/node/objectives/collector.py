@@ -1,7 +1,5 @@
 """The collector, which runs a reader for each objective that the replicated state assigns to this peer."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping

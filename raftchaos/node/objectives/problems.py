@@ -1,7 +1,5 @@
 """The messages and the advice for a query that cannot be analyzed."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.analytics.results.collection import QueryProblem, QueryProblemKind

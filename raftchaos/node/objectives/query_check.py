@@ -1,7 +1,5 @@
 """Judges whether this peer can run the query of an objective, and whether its result can be analyzed."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

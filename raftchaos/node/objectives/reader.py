@@ -3,8 +3,6 @@
 All times are on the server's clock, in seconds since the epoch. A `range` holds the times of readings.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

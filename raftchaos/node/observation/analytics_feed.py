@@ -1,7 +1,5 @@
 """Feeds proxy traffic, cluster events and active faults to the analyst process and to the health score."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

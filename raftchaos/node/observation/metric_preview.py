@@ -1,7 +1,5 @@
 """The part of a dry run that says what the `prometheus` probes of an experiment will be able to show."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

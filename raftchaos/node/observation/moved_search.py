@@ -5,8 +5,6 @@ statistics of its scrapes. It then reads job by job, beginning with the *related
 select, until it reaches its limit on series or time. The result names what was left out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

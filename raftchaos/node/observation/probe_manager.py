@@ -8,8 +8,6 @@ The probe process also sends requests for hooks and notifiers. `ProbeMultiplexer
 the process.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial

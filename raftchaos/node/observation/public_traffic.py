@@ -5,8 +5,6 @@ has sent. The invariant: such a name leaves the main process only through `Publi
 buckets, which stay in memory, so a secret changes no verdict.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator
 from typing import Final

@@ -8,8 +8,6 @@ A record's field `task_with_runs` holds the complete task with its runs. This fi
 fetched from other nodes only if the local node has no record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, Protocol
 

@@ -4,8 +4,6 @@ Traffic statistics and samples are collected in memory while a task runs. When t
 file. The oldest files are deleted to limit the number and total size of the files.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

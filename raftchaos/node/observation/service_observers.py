@@ -1,7 +1,5 @@
 """Runs an observer for each `service` probe that is assigned to this node."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Mapping

@@ -5,8 +5,6 @@ current socket occupies cannot be bound before that socket is closed, so each re
 checked separately. All functions block, because they resolve host names.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 A *clustered* upstream, such as Kafka, has several servers and needs one extra proxy for each.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass

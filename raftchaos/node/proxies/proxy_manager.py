@@ -13,8 +13,6 @@ which clients connect first, and one *server proxy* for each server.
 other peers know which traffic a failure of this node would interrupt.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

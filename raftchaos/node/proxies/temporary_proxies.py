@@ -5,8 +5,6 @@ whose lease has ended is an *orphan*. An orphan is removed once no experiment us
 for the same upstream adopts it, so that restarting a program does not end its faults.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import itertools

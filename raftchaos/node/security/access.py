@@ -3,8 +3,6 @@
 A CA is a certificate authority. Only voters hold the key of the cluster's CA.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 

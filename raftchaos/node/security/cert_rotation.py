@@ -8,8 +8,6 @@ dropped once all peers have a certificate from the new CA. In the replicated sta
 of the CA that currently signs, and `access.identities` holds the reports by peer name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import logging

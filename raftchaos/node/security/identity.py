@@ -5,8 +5,6 @@ certificates when they join. Alternatively, the user supplies certificates from 
 `--tls-key` and `--tls-ca`.
 """
 
-from __future__ import annotations
-
 import logging
 import ssl
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Finds out where the other nodes run the dependencies of this node's faults, from the leader's `service_catalog`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Run the discovery of this node's services for API callers, in threads that nothing else needs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

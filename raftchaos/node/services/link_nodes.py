@@ -4,8 +4,6 @@ A fault on a standby, or a restart of a server that the service does not call, w
 that the experiment's `service` probe watches. If it is not seen anywhere, no node is preferred.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from msgspec.structs import replace

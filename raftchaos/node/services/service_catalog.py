@@ -5,8 +5,6 @@ publishes it when its servers change. A node with such a fault asks only the lea
 few parts of the catalog that concern its dependency. Nothing is replicated: a new leader builds its own catalog.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """Looks up the nodes that run the services of a task, at its submission."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

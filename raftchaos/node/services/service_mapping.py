@@ -1,7 +1,5 @@
 """Makes the service map of the cluster, from a watch on every node at the same time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
 

@@ -1,7 +1,5 @@
 """Saves the scans of a release before 0.4.0 as JSON. They were tasks then, and have no place in a cluster any more."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Reverts the faults in a data directory on which no peer can start before it is converted."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Today's handlers do the work. Each method of `_Replay` that names a release make
 then. A log does not say which of its commands were refused, but the commands that follow often show it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Collects the scans in the snapshot and the log of a release before 0.4.0, in which a scan was a task."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgpack

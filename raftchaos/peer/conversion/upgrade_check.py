@@ -4,8 +4,6 @@ The first start writes the identity in the current format, and the earlier relea
 If the log or the snapshot turned out to be unreadable only afterward, no release could open the directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

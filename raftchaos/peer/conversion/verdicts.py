@@ -1,7 +1,5 @@
 """Computes the verdict that a release before 0.4.0 gave a task. Its log holds the evidence, but not the verdict."""
 
-from __future__ import annotations
-
 from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state.progress import Progress
 from raftchaos.common.verdict import Verdict

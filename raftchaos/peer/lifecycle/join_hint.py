@@ -1,7 +1,5 @@
 """The startup message that a peer prints to its terminal if it is the only member of its cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

@@ -6,8 +6,6 @@ again. Its process ID does not change, so a service manager or a container sees 
 `raftchaos.proxy.control.supervisor` takes over the proxy processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -5,8 +5,6 @@ settings, and the changes with which the peer would start but lose its cluster. 
 or in `raftchaos.peer.wiring` needs its counterpart here.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Mapping
 from pathlib import Path

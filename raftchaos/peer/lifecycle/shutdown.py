@@ -1,7 +1,5 @@
 """Detects when a peer must shut down: on request, or because it can no longer take part in the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 
 from raftchaos.cluster.state_machine.machine import ReplicatedState

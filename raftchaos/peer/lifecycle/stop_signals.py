@@ -7,8 +7,6 @@ had one of those is even ignored once the loop has closed.
 The signals are blocked while the command line starts and during a reload, until the new code has its own handler.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -9,8 +9,6 @@ is started only if it listens on loopback addresses alone, has only settings tha
 of a cluster. Its data directory belongs to its project (see `raftchaos.node.config.peer_settings`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import shlex
@@ -18,7 +16,7 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from subprocess import TimeoutExpired
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from raftchaos.client.contexts import read_contexts
 from raftchaos.common.errors import Conflict, Refused, Unreachable
@@ -29,10 +27,11 @@ from raftchaos.common.subprocesses import spawn
 from raftchaos.common.system.runtime_directory import runtime_directory
 from raftchaos.peer.local.project import find_config
 from raftchaos.peer.local.temporary_peer import startup_lock, use_temporary_peer
-
-if TYPE_CHECKING:
-    from raftchaos.client.messages.faults import ProxyView
-    from raftchaos.node.config import PeerSettings
+lazy from raftchaos.client.messages.faults import ProxyView
+lazy from raftchaos.common.system.files import is_locked
+lazy from raftchaos.node.config import PeerSettings, peer_settings, read_config
+lazy from raftchaos.peer.local.local_peer import STOP_TIMEOUT, becomes_ready, peer_startup_error, start_temporary_peer
+lazy from raftchaos.peer.recovery.offline import inspect_directory
 
 _SAFE_PEER_SETTINGS: Final = frozenset({"name", "label", "listen", "raft-listen", "proxies"})
 """The peer settings that are safe to apply without review, provided that any addresses in them are on loopback."""
@@ -52,15 +51,13 @@ def project_secret_dir(files: Sequence[Path]) -> Path:
 class PeerPlan:
     """The peer that a command would start."""
 
-    settings: PeerSettings
+    settings: "PeerSettings"
     config: Path | None
     config_values: Mapping[str, Any]
 
     @classmethod
     def read(cls, files: Sequence[Path]) -> PeerPlan:
         """Return the peer of the project that has these experiment files, or else the user's default peer."""
-        from raftchaos.node.config import peer_settings, read_config
-
         config = find_config(files)
         config_values = read_config(config) if config is not None else {}
         return cls(peer_settings({}, config_values, config), config, config_values)
@@ -75,15 +72,13 @@ class PeerPlan:
 
     def is_running(self) -> bool:
         """Return whether this very peer is running, which it shows by locking its data directory."""
-        from raftchaos.common.system.files import is_locked
-
         return is_locked(self.settings.data_dir / "lock")
 
 
 class Caller(NamedTuple):
     """What the command that needs a peer contributes."""
 
-    list_proxies: Callable[[str], Sequence[ProxyView]]
+    list_proxies: "Callable[[str], Sequence[ProxyView]]"
     """Returns the proxies of the running peer at an address."""
     at_exit: Callable[[Callable[[], None]], object]
     """Registers a function that runs when the command ends."""
@@ -201,8 +196,6 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
         settings: The peer's effective settings.
         config_values: The contents of its configuration file.
     """
-    from raftchaos.common.system.files import is_locked
-
     unsafe_setting = next((key for key in config_values if key not in _SAFE_PEER_SETTINGS), None)
     if unsafe_setting is not None:
         return f"has the setting `{unsafe_setting}`"
@@ -222,8 +215,6 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
     # A locked data directory belongs to a running peer, and is not inspected.
     if (settings.data_dir / "raft").exists() and not is_locked(settings.data_dir / "lock"):
         # This loads the whole state machine, which a peer with a new directory can do without.
-        from raftchaos.peer.recovery.offline import inspect_directory
-
         other_members = inspect_directory(settings.data_dir).log_summary.members.keys() - {settings.name}
         return f"belongs to a cluster with {', '.join(sorted(other_members))}" if other_members else None
     return None
@@ -235,8 +226,6 @@ def _start_peer(plan: PeerPlan, caller: Caller) -> int:
     Raises:
         HostEnvironmentError: The peer did not start. The message quotes its log.
     """
-    from raftchaos.peer.local.local_peer import STOP_TIMEOUT, becomes_ready, peer_startup_error, start_temporary_peer
-
     settings = plan.settings
     command = spawn.python_command("-m", "raftchaos.cli.main", *plan.arguments, "--for-run")
     log_path = settings.data_dir / "peer.log"

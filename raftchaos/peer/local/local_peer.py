@@ -5,8 +5,6 @@ started with a *mark*, a unique value in an environment variable. The helpers in
 stopped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

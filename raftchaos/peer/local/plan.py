@@ -1,7 +1,5 @@
 """Planning of the name and ports of the peer that runs a user's first scan and experiments."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The TCP ports that are in use on this machine, and the programs that listen on them."""
 
-from __future__ import annotations
-
 import contextlib
 
 import psutil

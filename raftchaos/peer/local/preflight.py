@@ -3,8 +3,6 @@
 The checks need no running peer and change nothing.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import platform

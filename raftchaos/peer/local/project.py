@@ -1,11 +1,12 @@
 """The peer of the project in which a command runs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 
 from raftchaos.common.subprocesses.spawn import is_trusted
+lazy from raftchaos.common.identity.unix_socket import find_socket
+lazy from raftchaos.common.system.files import is_locked
+lazy from raftchaos.node.config import load_settings
 
 
 def project_configs(files: Sequence[Path]) -> list[Path]:
@@ -33,10 +34,6 @@ def running_project_peer() -> str | None:
         RaftchaosError: The file is invalid.
         OSError: It cannot be read.
     """
-    from raftchaos.common.identity.unix_socket import find_socket
-    from raftchaos.common.system.files import is_locked
-    from raftchaos.node.config import load_settings
-
     if (config := find_config(())) is None:
         return None
     settings = load_settings(config)

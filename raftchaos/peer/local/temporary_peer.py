@@ -1,7 +1,5 @@
 """The locking with which commands and test processes start or join a temporary peer; see `usage_lock`."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

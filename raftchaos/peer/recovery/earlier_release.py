@@ -13,8 +13,6 @@ archive, and the original is unchanged until they are complete. Moving `raft` to
 it is interrupted after that, the next attempt only moves the remaining files.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

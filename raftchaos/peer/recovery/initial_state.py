@@ -1,7 +1,5 @@
 """Turns a backup into the initial state of a new cluster, removing everything tied to the old cluster's nodes."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Disaster recovery for a lost cluster: backups, and offline operations on a stopped peer's data directory."""
 
-from __future__ import annotations
-
 import contextlib
 import uuid
 from collections.abc import Callable, Iterator

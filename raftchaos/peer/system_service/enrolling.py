@@ -1,7 +1,5 @@
 """Configures and starts the service, so that this host founds or joins a cluster."""
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Mapping
 from typing import Any, Final

@@ -4,8 +4,6 @@ The peer removes its node while it still runs, because the other voters may have
 directory holds the undo journal, so it is emptied only after the journal has been found to have no open record.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

@@ -1,7 +1,5 @@
 """The configuration file of the service: which addresses a new peer gets, and how they enter the file."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import socket

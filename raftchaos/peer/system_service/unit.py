@@ -1,7 +1,5 @@
 """The systemd unit of the peer: its paths, its state, and its log."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The limit on the CPU time for evaluating an untrusted response, and the check of a text that runs under it."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from types import FrameType

@@ -1,7 +1,5 @@
 """The interface through which probers and loads obtain sockets, files and secrets, and the policy behind it."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol

@@ -4,8 +4,6 @@ Each operation checks permissions on the resolved address or the opened file, no
 an attacker could change what the host name or path refers to after the check (a time-of-check to time-of-use race).
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

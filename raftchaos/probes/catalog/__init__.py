@@ -18,8 +18,6 @@ Two modules are no probe types. `base` holds `ProbeType`, and the value types an
 Nothing here performs I/O. `raftchaos.probes.runtime` runs the probes.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from importlib import import_module
 from typing import Final, Literal, get_args

@@ -1,7 +1,5 @@
 """The `alert` probe, which checks that no selected Prometheus or Alertmanager alert is firing."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

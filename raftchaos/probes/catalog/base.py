@@ -3,8 +3,6 @@
 A *polled* probe runs its own check at an interval, instead of evaluating existing traffic.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
@@ -13,6 +11,7 @@ from typing import Annotated, Any, Final, NamedTuple, Protocol, get_args, get_or
 from urllib.parse import urlsplit
 
 from msgspec import Meta
+lazy from yarl import URL
 
 from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
@@ -95,9 +94,6 @@ def find_hosts(annotation: Any, value: Any) -> Iterator[str]:
 
 def _host_of_url(url: str) -> str:
     # Parse the URL with yarl, as peers do when they connect, so that the authorized host is the one they connect to.
-    # The import is deferred, because only peers call this function.
-    from yarl import URL
-
     return URL(url).raw_host or ""
 
 

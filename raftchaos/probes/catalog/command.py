@@ -1,7 +1,5 @@
 """The `command` probe, which runs an executable that the operator has placed in the peer's `--plugins` folder."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any
 

@@ -1,7 +1,5 @@
 """The `file` probe, which checks a file on the node that runs the probe."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

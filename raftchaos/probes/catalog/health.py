@@ -1,7 +1,5 @@
 """The `health` probe, which checks the health score (0 to 100) that raftchaos computes for each node."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `http` probe, which sends a request and checks the response."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any
 

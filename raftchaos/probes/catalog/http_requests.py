@@ -8,8 +8,6 @@ Probes and loads declare these fields in their own classes. Both convert them to
 that involve several fields, and which `raftchaos.probes.http.session` executes.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -32,6 +30,7 @@ from raftchaos.probes.catalog.base import (
     TextExpected,
     validate_secret_transport,
 )
+lazy from raftchaos.common.schema.json_paths import validate_json_path
 
 _CAPTURE_NAME: Final = r"[A-Za-z_][A-Za-z0-9_]{0,62}"
 PLACEHOLDER: Final = re.compile(rf"\$\{{({_CAPTURE_NAME})\}}")
@@ -48,10 +47,6 @@ _ORIGIN: Final = re.compile(r"[^/]*//[^/?#]*")
 
 
 def _validate_json_path(text: str) -> Violation | None:
-    from raftchaos.common.schema.json_paths import (
-        validate_json_path,  # Deferred, because few documents contain a JSONPath.
-    )
-
     problem = validate_json_path(text)
     return InvalidValue(f"a JSONPath, such as $.status or $.items[0].name ({problem})") if problem else None
 

@@ -1,7 +1,5 @@
 """The `kubernetes` probe, which checks that pods are ready and that their containers do not restart."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `process` probe, which checks that a program is running on the node that runs the probe."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `prometheus` probe, which checks the values of an instant query."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `service` probe, which watches a running service from outside and sends nothing to it."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from raftchaos.common.schema.base import SpecModel

@@ -1,7 +1,5 @@
 """The `tcp` probe, which checks that a service accepts connections."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from raftchaos.common.schema.base import SpecModel

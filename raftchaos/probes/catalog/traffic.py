@@ -4,8 +4,6 @@ It evaluates either the requests that the proxies relay or the requests of a loa
 independently of any probe.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

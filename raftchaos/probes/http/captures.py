@@ -1,7 +1,5 @@
 """Takes values from a response, for later requests of a sequence to use."""
 
-from __future__ import annotations
-
 import json
 import re
 from html.parser import HTMLParser

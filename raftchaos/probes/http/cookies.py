@@ -5,8 +5,6 @@ single origin, the attributes `Domain` and `Secure` are irrelevant. A cookie is 
 rejects it.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from email.utils import mktime_tz, parsedate_tz

@@ -8,8 +8,6 @@ further down is therefore no sign.
 A description consists of fixed words, conventional field names and error codes, so it cannot reveal a secret.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple

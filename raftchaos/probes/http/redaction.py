@@ -1,7 +1,5 @@
 """Removes secrets, cookies and captured values from responses and from the failures that quote them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 

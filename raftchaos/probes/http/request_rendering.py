@@ -4,8 +4,6 @@ Captured values come from an untrusted response. Each is encoded for the place w
 change the host or add a query parameter, form field or JSON member. Inserted text is never searched for placeholders.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from typing import Any, Final

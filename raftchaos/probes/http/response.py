@@ -1,7 +1,5 @@
 """Reads an HTTP response into text of limited size."""
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import re

@@ -16,8 +16,6 @@ Until there is a baseline, a response needs a 2xx status, or must be the HTTP re
 submission. Nothing here performs I/O.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final
 

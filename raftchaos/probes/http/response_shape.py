@@ -6,8 +6,6 @@ same shape as the usual response. An HTTP redirect to a login page, an error mes
 All functions are pure, and their time is linear in the size of the response.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import zlib

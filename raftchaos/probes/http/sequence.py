@@ -3,8 +3,6 @@
 A single request is a sequence of length one. `raftchaos.probes.http.session` adds the login.
 """
 
-from __future__ import annotations
-
 import copy
 import time
 import uuid

@@ -5,8 +5,6 @@ Each client has its own worker for DNS lookups, so a lookup that hangs delays no
 divided into failures of the service (`ServiceUnreachableError`) and problems of this machine (`ProbeUnavailableError`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -15,8 +15,6 @@ If that login fails, the previous session stays in use, so the result is always 
 fault would see.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import logging

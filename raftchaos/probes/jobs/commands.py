@@ -1,7 +1,5 @@
 """The commands that submit jobs or list completed ones."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

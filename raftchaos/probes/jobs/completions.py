@@ -4,8 +4,6 @@ A source may have any format. Each occurrence of a job's ID in it counts as one 
 ignored, including the IDs of other runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import stat

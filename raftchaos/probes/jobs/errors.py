@@ -1,7 +1,5 @@
 """The errors that end the counting of jobs."""
 
-from __future__ import annotations
-
 from raftchaos.common.errors import ErrorSpec, RaftchaosError
 from raftchaos.measurements.probe_failure_text import describe_failure
 from raftchaos.measurements.probe_failures import JobLedgerFailure

@@ -8,8 +8,6 @@ Replies do not name their job. Only one job is therefore outstanding at a time, 
 is never used again. A late reply thus cannot be taken for that of the next job.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, Protocol

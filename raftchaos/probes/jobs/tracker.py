@@ -1,7 +1,5 @@
 """The job tracker, which submits jobs through a producer and keeps a ledger up to date with their completions."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

@@ -4,8 +4,6 @@ Each request is sent at its scheduled time, and its latency is measured from tha
 appears slow for every request that was due during the stall, not just for one. This avoids coordinated omission.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections import Counter

@@ -4,8 +4,6 @@ Loads are sent only while this machine holds a lease. An assignment from the mai
 run; a load or audit that is no longer listed is *withdrawn*.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

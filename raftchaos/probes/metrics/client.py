@@ -4,8 +4,6 @@ Whoever calls it can rely on three things. Times are those of the server. A resu
 raises an error. And no request is sent while the server has asked for a pause.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -3,8 +3,6 @@
 The tree has what determines the values of a query. It is only built for standard PromQL, and is not checked for types.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ no targets API, and because a target's settings do not say when its samples arri
 clock of this machine does not matter. Only recording rules need another API.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import median_high

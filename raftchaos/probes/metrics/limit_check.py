@@ -4,8 +4,6 @@ The usual case is `histogram_quantile`, which never exceeds the last finite buck
 the server for those buckets and for the query's recording rules, and `value_range` derives the range of the query.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence

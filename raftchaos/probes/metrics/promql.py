@@ -4,8 +4,6 @@ This is no full parser: it ignores operators and types, because the server valid
 most queries in the dialects of compatible servers.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import deque

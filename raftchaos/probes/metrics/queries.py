@@ -3,8 +3,6 @@
 Times are in seconds since the epoch. Readings are packed, so the main process can pass them on without reading them.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Mapping
 from typing import Final

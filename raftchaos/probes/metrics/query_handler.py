@@ -1,7 +1,5 @@
 """Answers a `MetricQuery` by asking a Prometheus-compatible server. This module runs in the sandboxed query process."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from array import array

@@ -4,8 +4,6 @@ The types accept what Prometheus 2 and 3, VictoriaMetrics, vmalert, Mimir, Thano
 one of them differs, the field says so. Each function raises `ProbeUnavailableError` for a response that it cannot use.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from datetime import datetime

@@ -6,8 +6,6 @@ is therefore certainly out of the query's reach. NaN is no value in this sense, 
 In this module, None is the range of an expression that never returns a series.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 import re

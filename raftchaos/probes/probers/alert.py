@@ -4,8 +4,6 @@ Silence is evidence only if a working rule could have broken it. Otherwise the p
 which means that the probe has neither passed nor failed.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple

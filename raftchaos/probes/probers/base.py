@@ -1,7 +1,5 @@
 """The base class of all probers."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 

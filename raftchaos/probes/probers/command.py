@@ -1,7 +1,5 @@
 """The `command` probe, which runs an executable and checks its exit code and output."""
 
-from __future__ import annotations
-
 import contextlib
 
 from raftchaos.measurements.probe_failures import HelperFailed, ProbeFailure, UnexpectedExitCode, excerpt

@@ -1,7 +1,5 @@
 """The `file` probe, which inspects a file on the node that runs it."""
 
-from __future__ import annotations
-
 import time
 
 from raftchaos.common import limits

@@ -1,7 +1,5 @@
 """The `http` probe, which sends a request or a sequence of requests, and checks the responses and their latency."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

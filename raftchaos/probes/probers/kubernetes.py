@@ -1,7 +1,5 @@
 """The `kubernetes` probe, which checks the readiness and the restarts of pods."""
 
-from __future__ import annotations
-
 from raftchaos.common.network.kubernetes import Json, count_restarts, is_pod_ready
 from raftchaos.measurements.probe_failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
 from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError

@@ -1,7 +1,5 @@
 """The `process` probe, which counts processes on the node that runs it."""
 
-from __future__ import annotations
-
 from raftchaos.measurements.probe_failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
 from raftchaos.probes.access.interface import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.catalog.process import ProcessExpected, ProcessParameters

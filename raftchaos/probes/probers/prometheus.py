@@ -4,8 +4,6 @@ If the monitoring server fails or has no data, nothing is known about the servic
 `ProbeUnavailableError`, which means that the probe has neither passed nor failed.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The prober for the probe types whose declarations have a `check` function."""
 
-from __future__ import annotations
-
 import time
 
 from raftchaos.common.network.address import parse_address

@@ -7,8 +7,6 @@ is never called lost, because queues deliver a job again after as much as an hou
 Jobs are numbered from 1. Times are seconds on any monotonic clock of the caller. This module performs no I/O.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A monitoring server *scrapes* its targets at an interval, so a query returns the
 `rate(errors_total[5m])`, also has a *window*: an event affects its value for that long.
 """
 
-from __future__ import annotations
-
 from raftchaos.common.records.record import Count, Record
 
 

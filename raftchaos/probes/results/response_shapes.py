@@ -8,8 +8,6 @@ Shapes come from a sandboxed process and end up in the replicated log. Their siz
 no identifiers, query strings or text of a body.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import IntFlag, auto
 from itertools import zip_longest

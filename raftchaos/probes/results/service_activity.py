@@ -7,8 +7,6 @@ A *link* is all traffic with one counterpart of the service. A *message* is a pa
 retransmission or a keep-alive probe of TCP.
 """
 
-from __future__ import annotations
-
 import math
 from enum import StrEnum
 from typing import Final

@@ -4,8 +4,6 @@ A load writes numbered records, and notes in a `WriteLog` when each was sent and
 compared with the numbers in the service's store. This module performs no I/O.
 """
 
-from __future__ import annotations
-
 import math
 from array import array
 from collections import Counter

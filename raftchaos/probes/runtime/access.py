@@ -7,8 +7,6 @@ sandboxed process, and delegates each operation to a helper process outside the 
 place on a system that has no sandbox.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.common.system.threads import DedicatedThread

@@ -9,8 +9,6 @@ A reply is a pair. For an error, the pair holds the error's class name and detai
 and the return value.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -5,8 +5,6 @@ helper has the rights of the OS user that runs raftchaos. Both helpers exit when
 process has the same two helpers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -5,14 +5,12 @@ loads to run. Each assignment replaces the previous one. A child process sends r
 per second as a heartbeat.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from raftchaos.common import limits
 from raftchaos.common.records.frames import encode_frame, frame_receiver
@@ -27,7 +25,6 @@ from raftchaos.probes.results.write_audit import WriteAuditRequest, WriteAuditSt
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 CheckOutcome = Literal["ok", "bad", "unknown"]
 """The outcome of a check: "ok" if it passed, "bad" if it failed, "unknown" if it says nothing about the service."""
@@ -55,7 +52,7 @@ class MainProcessChannel:
         """Send a message without waiting."""
         self._writer.write(encode_frame(message))
 
-    async def serve(
+    async def serve[T](
         self, message_type: type[T], on_message: Callable[[T], None], make_report: Callable[[], Record]
     ) -> None:
         """Pass incoming messages to `on_message` until the main process disconnects.

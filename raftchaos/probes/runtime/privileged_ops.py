@@ -8,8 +8,6 @@ experiment, so the sandboxed process cannot choose them. That process receives o
 load obtains its secrets in the same way.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

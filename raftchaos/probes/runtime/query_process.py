@@ -1,11 +1,9 @@
 """The main process's side of the query process, which reads metrics from Prometheus in the probes' sandbox."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlsplit
 from weakref import WeakValueDictionary
 
@@ -36,8 +34,6 @@ from raftchaos.probes.metrics.queries import (
 )
 from raftchaos.probes.runtime.ipc import QueryAssignment, QueryReport
 from raftchaos.probes.runtime.supervisor import OnDemandProcess
-
-ResultT = TypeVar("ResultT", bound=QueryResult)
 
 MAX_QUERIES_PER_SECOND: Final = 20
 MAX_OPEN_QUERIES_PER_SERVER: Final = 4
@@ -98,7 +94,9 @@ class QueryProcess(OnDemandProcess):
         """Find out whether a query can reach its limits."""
         return await self._call(LimitQuery(parameters, expected), LimitCheck)
 
-    async def _call(self, query: MetricQuery, result_type: type[ResultT]) -> ResultT | QueryFailure:
+    async def _call[ResultT: QueryResult](
+        self, query: MetricQuery, result_type: type[ResultT]
+    ) -> ResultT | QueryFailure:
         server = urlsplit(query.parameters.url).netloc
         server_slots = self._slots_by_server.setdefault(server, asyncio.Semaphore(MAX_OPEN_QUERIES_PER_SERVER))
         try:

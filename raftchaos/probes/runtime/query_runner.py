@@ -1,7 +1,5 @@
 """The main loop of the query process: runs each assigned query of metrics once, and reports its outcome."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

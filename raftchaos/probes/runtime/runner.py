@@ -1,7 +1,5 @@
 """The main loop of the probe process: runs each assigned probe at its interval and reports the results."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -10,8 +10,6 @@ content may be sent:
 A file holds one line of printable ASCII characters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final

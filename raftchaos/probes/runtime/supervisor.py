@@ -5,8 +5,6 @@ Each probe and each load is identified by a key. Loads are sent only while this 
 A child process is started when there is work for it, and is replaced if it dies.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ The arguments are the descriptors of a socket to the peer and of the socket on w
 The process enters the sandbox before it reads either, and exits when the peer closes its socket or dies.
 """
 
-from __future__ import annotations
-
 import errno
 import select
 import socket

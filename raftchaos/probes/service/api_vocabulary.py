@@ -7,8 +7,6 @@ were removed. Some of these were put back, such as `branch`, and the words of we
 Add no word that is a common first name.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 API_VOCABULARY: Final = """

@@ -1,7 +1,5 @@
 """The messages between a peer and the process that reads a service's packets. Each is one datagram."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 from typing import Annotated, Final
 

@@ -1,7 +1,5 @@
 """Decodes the datagrams in which nfnetlink_log (NFLOG) delivers the beginnings of TCP segments."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterator

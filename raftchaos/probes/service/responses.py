@@ -4,8 +4,6 @@ Only the beginning of each segment is known. That is enough for a body with a le
 measure. The end of a chunked body shows only if its last segment is short.
 """
 
-from __future__ import annotations
-
 import re
 from enum import Enum, auto
 from typing import Final

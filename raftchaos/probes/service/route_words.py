@@ -1,7 +1,5 @@
 """The words that a route may show. Any other word of a path could be a user's name, or other data."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

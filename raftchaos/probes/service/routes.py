@@ -4,8 +4,6 @@ Nothing in a request tells a programmer's word from a user's name, so a template
 `route_words`. Any other word is masked, as in `se*****`, which the service's developers can still recognize.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import pairwise
 from typing import Final

@@ -4,8 +4,6 @@ A message ends with a segment that has the flag PSH, which TCP sets at the end o
 very long one. Its size comes from the sequence numbers, so it includes the segments before, but no retransmission.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections import Counter, defaultdict

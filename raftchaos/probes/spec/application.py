@@ -5,8 +5,6 @@ Experiments refer to an application, and the client replaces these references be
 therefore not be resolved, and is always an error.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -15,8 +15,6 @@ failures have been seen. `ResolvedProbe.allows_extra_checks` says which probes m
 Times are in seconds on any monotonic clock.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from math import inf
 from typing import Final

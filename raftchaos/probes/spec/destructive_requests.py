@@ -5,8 +5,6 @@ APIs delete with POST, and some with GET. The test errs on the side of caution: 
 was left out, but cannot undo one that was sent.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """The parameters of a load: the requests that raftchaos sends to a service, and their rate."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

@@ -8,8 +8,6 @@ Time is therefore divided into equal slots with one request each, and the reques
 through its slot as a triangle wave. Unlike random arrivals, this neither bunches requests nor leaves long gaps.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _PHASE_STEP: Final = 0.0618

@@ -1,7 +1,5 @@
 """The resolved form of probes and loads, in which every name is looked up and every default is filled in."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Annotated, Any, Final

@@ -4,8 +4,6 @@ With a write audit, each request of a load writes a numbered record through an H
 records are read back.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta

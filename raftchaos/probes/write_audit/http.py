@@ -3,8 +3,6 @@
 The `audit` field of the load that writes the records holds the audit's settings.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import Counter

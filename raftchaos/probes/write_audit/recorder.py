@@ -5,8 +5,6 @@ The audit compares the stored records with its own log of writes, which reveals 
 duplicated or reordered. The load's `audit` field holds the audit's settings.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -1,7 +1,5 @@
 """The description of a call, and its state while it is in progress."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from enum import Enum, auto

@@ -4,8 +4,6 @@ The trace has only keyed hashes of them. Their key differs from that of all othe
 order to recognize the addresses that its own flow has used. It never stores that key.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 import re

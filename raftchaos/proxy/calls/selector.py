@@ -1,7 +1,5 @@
 """Selects calls according to a fault's parameter `call`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Removes the values from an SQL statement, so that a report can show it."""
 
-from __future__ import annotations
-
 import functools
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """Searches the content of a call for the values that a scan has sent to the service."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from urllib.parse import quote, quote_plus

@@ -1,7 +1,5 @@
 """The content of a write as a protocol filter reads it. The recorder turns it into a `Change` with keyed digests."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import re

@@ -4,14 +4,11 @@ Each module is named after one fault type. It defines the class of the fault's p
 `FAULT`. The same parameter classes validate documents and configure the implementations in `raftchaos.proxy.faults`.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from pkgutil import iter_modules
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from raftchaos.proxy.spec.fault_parameters import ProxyFaultType
+lazy from raftchaos.proxy.spec.fault_parameters import ProxyFaultType
 
 REDIRECT: Final = "redirect"
 INTERNAL_FAULTS: Final = (REDIRECT,)

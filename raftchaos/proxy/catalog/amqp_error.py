@@ -1,7 +1,5 @@
 """The `amqp_error` fault: a proxy imitates the errors with which RabbitMQ interrupts its clients."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from raftchaos.common.schema.values import Probability

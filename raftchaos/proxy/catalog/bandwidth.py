@@ -1,7 +1,5 @@
 """The `bandwidth` fault: a proxy limits the number of bytes that it relays per second."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta

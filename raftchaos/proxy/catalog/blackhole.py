@@ -1,7 +1,5 @@
 """The `blackhole` fault: a proxy stops relaying data, as if a cable had been unplugged."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from raftchaos.common.schema.base import INTERNAL

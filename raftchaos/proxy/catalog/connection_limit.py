@@ -1,7 +1,5 @@
 """The `connection_limit` fault: a proxy accepts only a limited number of concurrent connections."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `connection_refused` fault: a proxy refuses new connections."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from raftchaos.common.schema.base import INTERNAL

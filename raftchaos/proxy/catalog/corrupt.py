@@ -1,7 +1,5 @@
 """The `corrupt` fault: a proxy changes or drops some of the bytes that it relays."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from raftchaos.common import limits

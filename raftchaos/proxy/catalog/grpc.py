@@ -1,7 +1,5 @@
 """The `grpc` fault: a proxy fails gRPC calls with a status, aborts them after some messages, or delays them."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal, get_args
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `half_open` fault: the open connections of a proxy go silent, while new ones work."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.violations import FieldConflict, Violation
 from raftchaos.proxy.spec.fault_parameters import ConnectionFaultParameters, ProxyFaultType
 

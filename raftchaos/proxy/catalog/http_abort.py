@@ -1,7 +1,5 @@
 """The `http_abort` fault: a proxy interrupts an HTTP response partway through its body."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from raftchaos.common.schema.values import ByteCount

@@ -1,7 +1,5 @@
 """The `http_error` fault: a proxy answers HTTP requests with an error instead of forwarding them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, Literal
 

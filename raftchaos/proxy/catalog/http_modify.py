@@ -1,7 +1,5 @@
 """The `http_modify` fault: a proxy changes the status, headers or body of HTTP responses or requests."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `kafka_error` fault: a proxy answers Kafka requests with broker errors, or throttles a client."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, Literal, get_args
 

@@ -1,7 +1,5 @@
 """The `latency` fault: a proxy delays the data that it relays."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final, Literal

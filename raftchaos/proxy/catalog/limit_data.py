@@ -1,7 +1,5 @@
 """The `limit_data` fault: a proxy closes each connection after a number of bytes."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from raftchaos.common.schema.values import ByteCount

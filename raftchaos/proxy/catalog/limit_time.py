@@ -1,7 +1,5 @@
 """The `limit_time` fault: a proxy closes each connection a fixed time after its first byte."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from raftchaos.common.schema.values import Milliseconds

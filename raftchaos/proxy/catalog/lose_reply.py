@@ -1,7 +1,5 @@
 """The `lose_reply` fault: the server does the work of a call, but its reply never reaches the client."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from raftchaos.common.schema.values import Probability

@@ -1,7 +1,5 @@
 """The `mongodb_error` fault: a proxy answers MongoDB commands with the server's own errors."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from raftchaos.common.schema.values import Probability

@@ -1,7 +1,5 @@
 """The `mysql_error` fault: a proxy rejects MySQL or MariaDB statements with the server's own errors."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal, get_args
 
 from raftchaos.common.schema.base import Shorthand

@@ -1,7 +1,5 @@
 """The `postgresql_error` fault: a proxy rejects PostgreSQL statements or sessions with the server's own errors."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Final, Literal
 

@@ -1,7 +1,5 @@
 """The `rate_limit` fault: a proxy answers HTTP requests that exceed a rate with status 429."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -4,8 +4,6 @@ An experiment document cannot specify this fault. A task runs it from before its
 that the switch to the proxy is not mistaken for the effect of the task's other faults.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from raftchaos.proxy.spec.fault_parameters import ProxyFaultType, ProxyParameters

@@ -1,7 +1,5 @@
 """The `redis_error` fault: a proxy rejects Redis commands with the server's own errors."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from raftchaos.common.schema.base import Shorthand

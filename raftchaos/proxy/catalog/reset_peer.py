@@ -1,7 +1,5 @@
 """The `reset_peer` fault: a proxy resets connections (TCP RST)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 

@@ -1,7 +1,5 @@
 """The `slicer` fault: a proxy relays data in small pieces, with pauses between them."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -1,7 +1,5 @@
 """The `slow_close` fault: after one end closes a connection, the other end stays open for a while."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from raftchaos.common.schema.values import Direction, Milliseconds

@@ -1,7 +1,5 @@
 """The `tls_handshake` fault: new clients of a proxy get an invalid certificate or a delayed handshake."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from raftchaos.common.schema.values import Milliseconds

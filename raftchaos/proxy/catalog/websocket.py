@@ -1,7 +1,5 @@
 """The `websocket` fault: a proxy drops, delays or corrupts WebSocket messages, or closes the connection."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta

@@ -6,8 +6,6 @@
 descriptors.
 """
 
-from __future__ import annotations
-
 import array
 import asyncio
 import contextlib
@@ -15,7 +13,7 @@ import os
 import socket
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from msgspec import msgpack
 
@@ -39,7 +37,6 @@ from raftchaos.proxy.spec.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.proxy.spec.redirects import DrainRequest, RedirectRules, RedirectSpec
 
 _READ_BYTES = 65536
-T = TypeVar("T")
 
 
 class ControlChannel:
@@ -72,7 +69,7 @@ class ControlChannel:
             data = data[bytes_sent:]
             ancillary = []
 
-    async def receive(self, message_type: type[T], *, timeout: float | None = None) -> tuple[T, list[int]] | None:
+    async def receive[T](self, message_type: type[T], *, timeout: float | None = None) -> tuple[T, list[int]] | None:
         """Return the next message and its file descriptors, or None if the other end has closed the connection.
 
         The caller must close the descriptors. `timeout` limits the wait for the first byte. The rest of the frame must
@@ -196,7 +193,7 @@ class ProxyClient:
         self._needs_reconnect = False
         self._channel.close()
 
-    async def call(
+    async def call[T](
         self,
         operation: str,
         argument: Any = None,
@@ -209,7 +206,7 @@ class ProxyClient:
         close_all(fds)
         return result
 
-    async def call_with_fds(
+    async def call_with_fds[T](
         self,
         operation: str,
         argument: Any,

@@ -5,15 +5,12 @@ same faults and leases as the process that accepts new connections, and its coun
 stopped when its last connection has closed, and killed if it hangs. It is never restarted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import reduce
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec import structs
 
@@ -29,8 +26,6 @@ from raftchaos.proxy.control.process_handle import CONTROL_BUSY_TIMEOUT
 from raftchaos.proxy.measurement.effects import Effects, merge_effects_by_key
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.spec.proxy_spec import FaultSpec
-
-T = TypeVar("T")
 
 log = logging.getLogger("raftchaos.proxy")
 
@@ -53,7 +48,7 @@ class DrainingProcess:
         self._cpu_ticks = self.handle.cpu_ticks()
         self._answered_at = clock.boot()
 
-    async def call(self, request: Callable[[ProxyClient], Awaitable[T]]) -> T | None:
+    async def call[T](self, request: Callable[[ProxyClient], Awaitable[T]]) -> T | None:
         """Send a request and return its result, or None if the process has exited, and with it its faults.
 
         Raises:
@@ -172,7 +167,7 @@ class DrainingProcesses:
         for process in processes:
             process.detach()
 
-    async def _call_all(
+    async def _call_all[T](
         self, request: Callable[[ProxyClient], Awaitable[T]], processes: Iterable[DrainingProcess] | None = None
     ) -> None:
         """Send a request to every process, even if one fails, and then raise the first error."""

@@ -1,7 +1,5 @@
 """Finds the proxy processes that have outlived the previous main process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Identifies the installed code, so that a main process can tell whether a running proxy process is out of date."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -3,8 +3,6 @@
 `tests/support/fakes` has an in-memory fake, which passes the same conformance suite as the real implementation.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics

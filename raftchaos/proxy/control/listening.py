@@ -1,7 +1,5 @@
 """Creates and inspects the listening sockets that are passed to the proxy process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

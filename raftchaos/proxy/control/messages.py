@@ -7,8 +7,6 @@ class, so receivers need no checks of their own.
 Field names are part of the wire format, and must stay the same across releases.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec import Raw

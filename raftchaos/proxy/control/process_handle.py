@@ -1,7 +1,5 @@
 """The operating system's view of a proxy process: starting it, telling whether it hangs, and killing it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

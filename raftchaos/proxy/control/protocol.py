@@ -5,8 +5,6 @@ descriptors (SCM_RIGHTS). `call_all` is a blocking client for callers that have 
 operations.
 """
 
-from __future__ import annotations
-
 import array
 import socket
 import time

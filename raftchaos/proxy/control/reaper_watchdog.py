@@ -4,8 +4,6 @@ The main process normally starts the reaper, which holds a lock file while it ru
 proxy process starts a reaper itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 The clients of a redirect did not choose to use a proxy, so a frozen one may stall them no longer than a lease lasts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -6,8 +6,6 @@ The server handles several clients concurrently, each with one request at a time
 no main process is connected, and exits if it stays orphaned for too long.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

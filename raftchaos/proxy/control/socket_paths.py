@@ -5,8 +5,6 @@ is renamed, so that it can still be reached for as long as it is draining. The r
 therefore needs only the standard library.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -9,15 +9,13 @@ If the process that it finds runs other code than is installed now, the supervis
 listening sockets to it. The old process then *drains*: it keeps its connections until their clients close them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from msgspec import structs
 
@@ -53,7 +51,6 @@ CONTROL_PING_INTERVAL: Final = 1.0
 """The main process checks this often whether the proxy process responds."""
 _MAX_RESTART_BACKOFF_SECONDS: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.
 
-T = TypeVar("T")
 
 log = logging.getLogger("raftchaos.proxy")
 
@@ -538,7 +535,7 @@ class ProxySupervisor:
             return {}
         return await self._coalesce("active", self._require_client().active)
 
-    async def _coalesce(self, name: str, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    async def _coalesce[T](self, name: str, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run `call`, or wait for the result of a call with the same `name` that is already in progress.
 
         The same data is polled separately for every active fault, so this avoids many identical requests.

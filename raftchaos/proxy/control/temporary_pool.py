@@ -4,8 +4,6 @@ A proxy for a TCP upstream listens on the IPv4 and IPv6 loopback addresses. A pr
 directory that is private to this OS user: the server sees that user's credentials, so no other user may connect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

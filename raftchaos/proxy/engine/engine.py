@@ -16,8 +16,6 @@ kubelet, whose health probes can be exempt from faults.
 All times are CLOCK_BOOTTIME seconds. Private methods append their commands to the list `out`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ the same address as the kubelet. The first bytes are sufficient, because the kub
 probe and immediately sends its request in one piece.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 from urllib.parse import unquote_to_bytes

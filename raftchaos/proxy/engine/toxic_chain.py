@@ -8,8 +8,6 @@ known to come from a real client. A fault that applies only to certain host name
 TLS server name (SNI).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from raftchaos.proxy.commands import UPSTREAM

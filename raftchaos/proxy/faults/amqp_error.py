@@ -1,7 +1,5 @@
 """The `amqp_error` fault, which selects the connections and calls at which the proxy imitates a broker's error."""
 
-from __future__ import annotations
-
 from typing import ClassVar, Final
 
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription

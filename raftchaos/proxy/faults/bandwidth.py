@@ -4,8 +4,6 @@ It simulates a link that carries one slice of data at a time. Each slice is sent
 that link.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.common import limits

@@ -3,8 +3,6 @@
 The connection stays open, unless the parameters close it after a delay or when the fault is reverted.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.common import limits

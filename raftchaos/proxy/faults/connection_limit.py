@@ -1,7 +1,5 @@
 """The `connection_limit` fault, which resets new connections while `maxConnections` or more connections are open."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.connection_limit import ConnectionLimitParameters

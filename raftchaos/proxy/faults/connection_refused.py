@@ -7,8 +7,6 @@ those resets prove that clients are connecting, the listener closes the port.
 If the fault selects only some connections, the port must stay open. Each selected connection is then reset by a toxic.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.connection_refused import ConnectionRefusedParameters

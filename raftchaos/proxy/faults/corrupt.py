@@ -3,8 +3,6 @@
 A *burst* is the data returned by one read from the socket.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.corrupt import CorruptParameters

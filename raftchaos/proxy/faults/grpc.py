@@ -3,8 +3,6 @@
 It needs to read the HTTP/2 traffic, so either the connection must be unencrypted or the proxy must terminate TLS.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.proxy.calls.call import CallDescription

@@ -1,7 +1,5 @@
 """The `half_open` fault, which silences the connections that were open before it began."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.common import limits

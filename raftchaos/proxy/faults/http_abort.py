@@ -4,8 +4,6 @@ The parameter `ending` decides what happens next: the connection is reset or clo
 response ends as if it were complete, or a stream ends with the error event of a model provider.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Final
 
 from raftchaos.proxy.catalog.http_abort import HttpAbortParameters

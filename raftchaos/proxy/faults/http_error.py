@@ -5,8 +5,6 @@ The service never sees those requests, and the connection stays open.
 A *decision ID* identifies one random decision, so that the same seed reproduces it.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.http_error import HttpErrorParameters

@@ -1,7 +1,5 @@
 """The `http_modify` fault, which changes the status, headers or body of HTTP responses or requests."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.http_modify import HttpModifyParameters

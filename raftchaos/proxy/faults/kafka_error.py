@@ -6,8 +6,6 @@ errors are merged into the broker's response. In three cases, the proxy forwards
 response: for Metadata requests, for errors that a broker reports after it has written the records, and for throttling.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Final
 
 from raftchaos.common.schema.safe_regex import Glob

@@ -5,8 +5,6 @@ to properties of HTTP requests, only the selected requests and responses are del
 selected connections is delayed. With `call`, each selected call is delayed once, however its data is split.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from typing import ClassVar, Final

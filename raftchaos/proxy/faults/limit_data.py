@@ -1,7 +1,5 @@
 """The `limit_data` fault, which closes a connection after `limitBytes` have passed in one direction."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.limit_data import LimitDataParameters

@@ -1,7 +1,5 @@
 """The `limit_time` fault, which closes a connection `limitMs` after its first byte."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.limit_time import LimitTimeParameters

@@ -6,8 +6,6 @@ its work, and would abandon that work if it lost the connection.
 This fault always acts on single calls, so each of its toxics holds the state of the fault for one call.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Final
 
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription

@@ -10,8 +10,6 @@ version, but draw no conclusion from such an error. They thus learn the role onl
 as soon as the fault ends. A higher version would make them ignore the real server until it had caught up.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, ClassVar, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The `mysql_error` fault, which rejects MySQL or MariaDB statements with the server's own errors."""
 
-from __future__ import annotations
-
 import re
 from typing import ClassVar, Final
 

@@ -1,7 +1,5 @@
 """The `postgresql_error` fault, which rejects PostgreSQL statements or sessions with the server's own errors."""
 
-from __future__ import annotations
-
 import re
 from typing import ClassVar, Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Requests that exceed the limit get status 429 and a Retry-After header.
 """
 
-from __future__ import annotations
-
 import math
 from typing import ClassVar
 

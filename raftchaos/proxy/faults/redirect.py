@@ -1,7 +1,5 @@
 """The internal `redirect` fault. A redirect ends with the last fault on its proxy, so this one keeps it in place."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.redirect import RedirectParameters

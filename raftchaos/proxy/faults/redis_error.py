@@ -7,8 +7,6 @@ The fault asks the server for the flags of its commands and for its product name
 which is already authenticated and, if necessary, encrypted. Until it has an answer, it uses a built-in table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import ClassVar, Final, NamedTuple

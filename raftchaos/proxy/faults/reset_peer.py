@@ -4,8 +4,6 @@ The delay starts when the connection opens or the fault is injected, whichever i
 delay starts only when the next byte arrives. With `call`, that is always the first byte of the selected call.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.common import limits

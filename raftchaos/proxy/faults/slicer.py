@@ -1,7 +1,5 @@
 """The `slicer` fault, which forwards data in small pieces with a pause before each."""
 
-from __future__ import annotations
-
 from typing import ClassVar, Final
 
 from raftchaos.common import limits

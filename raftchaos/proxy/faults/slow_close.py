@@ -1,7 +1,5 @@
 """The `slow_close` fault, which delays forwarding the end of a stream (TCP FIN)."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.measurements.traffic_bucket import SHAPED

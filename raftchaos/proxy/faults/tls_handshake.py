@@ -4,8 +4,6 @@ Other faults act through toxics, which are attached only after the handshake, wh
 proxy's listener therefore calls `selects_client` before each handshake, and applies the fault itself.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar, Final
 
 from raftchaos.proxy.catalog.tls_handshake import TlsHandshakeParameters

@@ -1,7 +1,5 @@
 """The `websocket` fault, which drops, delays or corrupts WebSocket messages, or closes the connection."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from raftchaos.proxy.catalog.websocket import WebsocketParameters

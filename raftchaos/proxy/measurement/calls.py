@@ -6,8 +6,6 @@ also works for encrypted and unknown protocols. Commands that are sent together 
 Calls are recorded even while no experiment runs, because the time before an experiment shows the background traffic.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from typing import Final

@@ -3,8 +3,6 @@
 This works for protocols in which responses arrive in the order of their requests.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from raftchaos.common import limits

@@ -12,8 +12,6 @@ A *target* is a request's path and query as sent. An endpoint groups similar tar
 For speed, outcomes are counted in plain dictionaries with integer keys, because this code runs for every request.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from functools import lru_cache

@@ -3,8 +3,6 @@
 This module is separate so that the main process can add up effects without importing the rest of the proxy code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 Effects = dict[str, int]

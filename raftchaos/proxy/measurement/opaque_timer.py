@@ -6,8 +6,6 @@ Regular expressions recognize two special cases: requests that the server answer
 report an outage.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

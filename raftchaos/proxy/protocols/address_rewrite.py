@@ -4,8 +4,6 @@ Clients would bypass the proxies if they connected to the announced addresses. E
 replaced by the address of the proxy in front of that server. Rewriters do no I/O.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 

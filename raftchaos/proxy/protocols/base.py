@@ -4,8 +4,6 @@ The connection's engine calls the filter. Methods do no I/O: they append command
 list `out`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum, auto
 

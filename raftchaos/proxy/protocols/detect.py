@@ -5,8 +5,6 @@ In both cases, HTTP faults cannot affect the connection. Each HTTP fault reports
 whose name gives the reason, such as `skipped_redis`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -4,8 +4,6 @@ HTTP/1 begins with a request line (RFC 9112, 3), and the preface of HTTP/2 has t
 both, but its handshake may list the protocols that the client offers (ALPN, RFC 7301).
 """
 
-from __future__ import annotations
-
 import re
 from enum import Enum, auto
 from typing import Final

@@ -1,7 +1,5 @@
 """Describes the requests of HTTP/1.1, HTTP/2 and gRPC as calls."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

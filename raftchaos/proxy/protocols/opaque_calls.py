@@ -7,8 +7,6 @@ TLS is opaque too, but the types of its records are readable (RFC 8446, 5.1). Th
 alert from being mistaken for requests.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

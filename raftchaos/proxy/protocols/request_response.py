@@ -8,8 +8,6 @@ After a parse error, the connection becomes opaque. Methods do no I/O: they appe
 to the list `out`.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, ClassVar, Final, Protocol

@@ -7,8 +7,6 @@ mail if and only if it gets the request. All steps that open a session share one
 No byte is held back. A call begins when its command's line is complete, and the server does not act on it before that.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterator, Sequence

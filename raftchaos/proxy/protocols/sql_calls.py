@@ -4,12 +4,10 @@ A query is one call, even if it has several statements, because a fault cannot c
 call's name, so that it selects the same call with and without a scan. For a scan, `sql_parser` adds what the call does.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from raftchaos.measurements.operations import OTHER_OPERATIONS
 from raftchaos.proxy.calls.call import CallDescription
@@ -17,9 +15,7 @@ from raftchaos.proxy.calls.writes import MAX_ASSIGNMENTS, Value, Write
 from raftchaos.proxy.protocols.sql_statements import MAX_CACHED_SQL_BYTES, OutlinedStatement, outline_statements
 from raftchaos.proxy.results.calls import CallKind, CallProtocol
 from raftchaos.proxy.toxics.call_tracker import CallTracker
-
-if TYPE_CHECKING:
-    from raftchaos.proxy.protocols.sql_parser.queries import QueryFacts, StatementFacts
+lazy from raftchaos.proxy.protocols.sql_parser.queries import QueryFacts, StatementFacts, read_query
 
 MAX_QUERY_BYTES: Final = 256 * 1024
 """How much of a message is read while a fault needs calls. It bounds the memory of a connection and the time taken."""
@@ -77,9 +73,9 @@ class _Analysis(NamedTuple):
     description: CallDescription
     leaves_transaction_open: bool
     first_commit: int | None
-    facts: QueryFacts | None
+    facts: "QueryFacts | None"
     """The results of the parser, which runs only for a scan."""
-    statements: Sequence[StatementFacts]
+    statements: "Sequence[StatementFacts]"
     """The statements to which the results in the reply belong, or none if that is unknown."""
     writes: tuple[Write, ...]
     has_unknown_fate: bool
@@ -150,8 +146,6 @@ def _analyze(query: Query, *, in_transaction: bool, is_recorded: bool) -> _Analy
     outlines = outline_statements(query.sql, mysql=mysql, is_complete=query.is_complete)
     facts = None
     if is_recorded:
-        from raftchaos.proxy.protocols.sql_parser.queries import read_query
-
         facts = read_query(outlines, mysql=mysql, read_parameters=query.read_parameters)
     statements = facts.statements if facts else ()
     leaves_transaction_open = _leaves_transaction_open(outlines, in_transaction=in_transaction)

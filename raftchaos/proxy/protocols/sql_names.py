@@ -5,8 +5,6 @@ a nested one. A name therefore never contains a value or a word of a comment, re
 Only in a `WITH` statement, whose verb comes late, are literals skipped, as far as all rules agree on where they end.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

@@ -4,8 +4,6 @@ Keywords do not show what a function or procedure does. A fault that imitates a 
 transaction read-only, so that the server decides. `tests/system/databases` compares the keywords with real servers.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ A call's name contains no values, and selects the call in the parameter `call` o
 sequence of all calls. It contains no payloads and no secrets.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -12,8 +12,6 @@ A miss keeps an experiment from passing. The last group is the default, so a new
 consequence until it is declared harmless here.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from enum import StrEnum

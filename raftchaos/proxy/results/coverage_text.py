@@ -1,7 +1,5 @@
 """The wording for the parts of its target that a fault could not affect."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 

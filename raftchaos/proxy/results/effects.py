@@ -1,7 +1,5 @@
 """The names of the targets and effect counters that are also read outside a fault's own code."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The counters that the proxy process reports for each proxy, and that the API passes on to its clients."""
 
-from __future__ import annotations
-
 from msgspec import Struct, structs
 
 

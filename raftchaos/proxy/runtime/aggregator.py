@@ -10,8 +10,6 @@ dimension, such as type, status or endpoint.
 *Outcomes* are request counts by status and latency; the status 0 means that there was no response.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final

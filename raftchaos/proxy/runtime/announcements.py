@@ -1,7 +1,5 @@
 """Decides whether the addresses that a server has announced to a client lead past the proxies."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftchaos.common.errors import UsageError

@@ -4,8 +4,6 @@ A rule of the redirect records the user of each SYN packet in an nftables map (`
 kernel's list of sockets would not do: it forgets the owner of a socket that was closed right after sending.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

@@ -8,8 +8,6 @@ the assignment survives a restart of the proxy process.
 `AddressRewritingLayer` wraps the socket to a server, and replaces the addresses in the server's responses.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence

@@ -9,8 +9,6 @@ identifies a socket: `direction` stands for the socket that the data is read fro
 that it is written to.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Sequence

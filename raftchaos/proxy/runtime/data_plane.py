@@ -8,8 +8,6 @@ the node's main process sends through the control socket. It also runs three kin
 - The bucket timer closes the current traffic bucket.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -3,8 +3,6 @@
 A toxic's *shape function* decides when data is sent. `fast_path` explains simple exchanges and opaque connections.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 

@@ -11,8 +11,6 @@ direction.
 An endpoint also applies backpressure: reading is paused while at least one *pause reason*, a bit in a mask, is set.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -14,8 +14,6 @@ had seen the data on arrival.
 `delay_path` is the counterpart for faults that only delay bytes, such as `latency` and `bandwidth`.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final, Protocol
 

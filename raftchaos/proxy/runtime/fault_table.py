@@ -10,8 +10,6 @@ A pulsing fault stays in the table while it is off.
 The table has no clock: callers pass the time in CLOCK_BOOTTIME seconds.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

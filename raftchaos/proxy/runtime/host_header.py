@@ -4,8 +4,6 @@ The service expects its own name in that header. If the client has signed the he
 service refuse the request, so the header passes as it is.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import unquote_to_bytes

@@ -1,7 +1,5 @@
 """Checks that the connections of a redirect are HTTP, if they may be closed only for that reason."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -3,8 +3,6 @@
 Both functions block, and close the connection that they are given. A server that stays silent has not answered.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 from typing import Final

@@ -7,8 +7,6 @@ its port but does not listen, so the kernel refuses new connections.
 The kernel does not report how many clients it refuses at a closed port, so `RefusalEstimator` estimates the number.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

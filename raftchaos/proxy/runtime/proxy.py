@@ -16,8 +16,6 @@ A *transparent* proxy receives traffic that is redirected to it, and connects to
 server becomes the upstream of a spare port.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -14,8 +14,6 @@ To *release* a redirect is to delete its rules for good, so that the clients con
 proxy and its faults stay until they are reverted, and the task goes on with the steps that need no redirect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

@@ -9,8 +9,6 @@ transport takes over again after an error, at the end of the stream, or after a 
 sockets of all splices. Directions are numbered 0 and 1, so `1 - direction` is the opposite direction.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

@@ -5,8 +5,6 @@ unsuitable: they count only whole milliseconds, and they would cost more CPU tim
 message. They are used only on systems that have no timerfd.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import heapq

@@ -6,8 +6,6 @@ destination, in the same network namespace, and for an outbound call as the same
 reached through a company's *forward proxy*, and a captured program may use a service on a Unix socket.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import fcntl

@@ -7,8 +7,6 @@ the budget is used up, the rest waits for the next iteration (cooperative schedu
 To a parser, a slice looks like any other read, so the budget applies to every protocol and every fault.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

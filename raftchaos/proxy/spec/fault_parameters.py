@@ -5,8 +5,6 @@ the others as a control group. `probability` then selects a random share of the 
 narrows a fault down to single calls, such as the second COMMIT, in any protocol.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta

@@ -3,8 +3,6 @@
 A proxy in front of a pod uses them to recognize the kubelet's requests.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common.records.record import Count, Record

@@ -4,8 +4,6 @@ The providers' client libraries use the error types and codes to choose an excep
 The human-readable message is not imitated: it says that raftchaos injected the error.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple

@@ -4,8 +4,6 @@ Both processes belong to a peer. The specifications are validated when they are 
 to check them. Each fault is covered by a lease.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from typing import Annotated, Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """The messages about redirects, which send the connections of running programs to a transparent proxy."""
 
-from __future__ import annotations
-
 from raftchaos.common.records.record import Record
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
 

@@ -1,7 +1,5 @@
 """The shared parameters of the faults that reject SQL statements."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from raftchaos.common.schema.values import Globs, Probability

@@ -3,8 +3,6 @@
 A *temporary proxy* is created for one destination of a program whose connections are captured. It is never stored.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

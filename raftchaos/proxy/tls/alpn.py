@@ -4,14 +4,13 @@ The proxy offers the server the HTTP version that the client speaks. If the clie
 accepts only HTTP/2, an `Http2Bridge` translates between the two versions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable
 from typing import Final, cast
 
 from raftchaos.proxy.tls.upstream import UpstreamTls
+lazy from raftchaos.proxy.protocols.http2.bridge import Http2Bridge
 
 TlsConnector = Callable[[Callable[[], asyncio.Protocol], ssl.SSLContext], Awaitable[None]]
 """A function that opens a TLS connection to the server, given an asyncio protocol factory and an SSL context."""
@@ -68,8 +67,6 @@ class _AlpnDispatcher(asyncio.Protocol):
         protocol = self._make_endpoint()
         if selected_version == "h2":
             # The bridge is imported lazily, because few servers need it.
-            from raftchaos.proxy.protocols.http2.bridge import Http2Bridge
-
             protocol = Http2Bridge(protocol, cast(asyncio.Transport, transport))
         transport.set_protocol(protocol)
         protocol.connection_made(transport)

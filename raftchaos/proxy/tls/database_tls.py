@@ -7,8 +7,6 @@ set that up, so TLS is terminated only for servers that still have the certifica
 Many mail clients verify by default, but none can accept such a certificate, or one that has expired.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

@@ -5,8 +5,6 @@ one defective certificate per *defect*, such as having expired. The `tls_handsha
 certificates to clients.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -3,8 +3,6 @@
 The connections of such a client are passed through without decryption for `TLS_PASSTHROUGH_SECONDS` seconds.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 TLS_PASSTHROUGH_SECONDS: Final = 60.0

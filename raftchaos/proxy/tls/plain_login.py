@@ -4,8 +4,6 @@ Either end may insist on TLS. A client then hangs up, and a server rejects the l
 advance, since a client that merely prefers it sends the same one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -5,8 +5,6 @@ from there. Because each pod creates its own certificates, no other pod trusts t
 peer is running.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -6,8 +6,6 @@ The proxy decides whether to terminate TLS by the server name (SNI) and the fing
 to hosts that the proxy does not serve, and connections from clients that reject the proxy's certificate.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -8,8 +8,6 @@ each side then gets TLS of its own.
 The client's endpoint would own the socket without this layer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

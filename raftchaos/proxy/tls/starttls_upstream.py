@@ -7,8 +7,6 @@ server. An SMTP server has already received the client's STARTTLS.
 The server's endpoint would own the socket without this layer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress

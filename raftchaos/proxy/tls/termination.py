@@ -1,7 +1,5 @@
 """TLS termination in a proxy, which lets faults act on the protocol inside the encrypted connection."""
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl

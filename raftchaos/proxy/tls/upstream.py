@@ -1,7 +1,5 @@
 """TLS from a proxy to its upstream, such as a payment provider."""
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl

@@ -5,8 +5,6 @@ connection of its own: the call gets a new toxic, which sees only its request an
 stay in order, so a call that is held also holds up the calls behind it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import ClassVar
 

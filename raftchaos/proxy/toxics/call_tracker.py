@@ -10,8 +10,6 @@ The pipeline labels all emitted data with the current call of its direction. Tha
 act on one call, and all that the trace needs in order to know when a reply was delivered.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """A first-in, first-out queue that holds each chunk of bytes until its due time."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

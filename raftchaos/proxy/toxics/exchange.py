@@ -1,7 +1,5 @@
 """An HTTP/1.1 request with its response, as toxics and protocol filters share it."""
 
-from __future__ import annotations
-
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.wire.http1 import RequestHead, ResponseHead
 from raftchaos.proxy.wire.http1_edits import MessageEditor

@@ -7,8 +7,6 @@ decision, such as (connection number, request number).
 `ByteCorruptor` uses these numbers to corrupt a stream reproducibly.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import struct

@@ -6,8 +6,6 @@ https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md.
 The *filter* is the part of the proxy that parses an HTTP/2 connection and carries out the actions.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.proxy.calls.call import ActiveCall

@@ -1,7 +1,5 @@
 """A bounded table for the state that a fault keeps per client or route."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import Final
 

@@ -4,8 +4,6 @@ Traffic satisfies `match` if it satisfies every field of that parameter. If a fi
 sufficient. `sample` selects a fixed share of the clients by hashing a key, such as an address or a cookie.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import math
 import re

@@ -11,8 +11,6 @@ While a fault needs to know the calls of the connection, data is labeled with it
 Methods append the resulting commands to the list `out`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftchaos.proxy.calls.call import ActiveCall

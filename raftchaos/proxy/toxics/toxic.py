@@ -12,8 +12,6 @@ direction is one stage of the connection's pipeline. A fault's `sample` selects 
 clients form the control group.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ The ClientHello is the first message of a handshake and is not encrypted. It pro
 fingerprint of the client.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 _MAX_CLIENT_HELLO_BYTES: Final = 16 * 1024

@@ -4,8 +4,6 @@ The proxy decodes gzip and deflate. It keeps servers from choosing any other cod
 removing that coding from the request's Accept-Encoding.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Iterator
 from typing import Final

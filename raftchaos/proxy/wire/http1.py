@@ -13,8 +13,6 @@ upgrades. Nearly all messages are simple, and a single regular expression match 
 The `Body` classes find the end of a message body (RFC 9112, 6 and 7.1).
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from http import HTTPStatus

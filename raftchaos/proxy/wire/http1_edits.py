@@ -8,8 +8,6 @@ If an edit needs the decoded content of a compressed body, the message is forwar
 known in advance, so it is sent in chunks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

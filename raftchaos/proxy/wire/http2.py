@@ -4,8 +4,6 @@ The parser reads only what is needed to track a connection: frame headers, contr
 yields the payload of a DATA frame as it arrives, so that a large frame is never buffered.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from collections.abc import Iterable, Iterator

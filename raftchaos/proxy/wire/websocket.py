@@ -4,8 +4,6 @@ The parser reads only frame headers, to find the boundaries of frames and messag
 makes it cheap enough to run on every connection from the first byte.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple

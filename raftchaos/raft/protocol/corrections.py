@@ -9,8 +9,6 @@ The journal's `stable_index` is the last entry that is synced to disk. The `veri
 known to match the leader's log. A configuration's `index` is the entry that last changed it.
 """
 
-from __future__ import annotations
-
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.raft.entries import LogEntry
 from raftchaos.raft.protocol.state import RaftState

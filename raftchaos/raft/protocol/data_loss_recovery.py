@@ -16,8 +16,6 @@ A peer that has *moved* to a new address may be a copy whose original has gone o
 way. It has lost nothing if it is no copy, so an operator can end that recovery with `raftchaos node confirm-move`.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

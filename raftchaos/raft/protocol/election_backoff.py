@@ -11,8 +11,6 @@ Each peer decides by itself, from the terms and messages that it sees. Peers nee
 only when a leader is replaced. DESIGN.md explains why leases do not depend on them.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from typing import Final

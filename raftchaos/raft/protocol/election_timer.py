@@ -5,8 +5,6 @@ healthy leader on reconnecting. `ElectionTimer` replaces that timer and first ho
 whether they would elect this peer. If a majority agrees, the library conducts the actual election.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common.system.clock import Backoff

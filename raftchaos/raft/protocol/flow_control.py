@@ -10,8 +10,6 @@ writes, each message to an observer carries more entries. While there are none, 
 heartbeats ever more rarely.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from dataclasses import dataclass, field

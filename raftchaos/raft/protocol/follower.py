@@ -4,8 +4,6 @@ The follower passes `append_entries` messages to the library PySyncObj, and ackn
 disk. The functions in `corrections` enforce the rules of Raft that the library would break.
 """
 
-from __future__ import annotations
-
 from raftchaos.raft.protocol import corrections
 from raftchaos.raft.protocol.snapshots import Snapshots
 from raftchaos.raft.protocol.state import LONG_AGO, RaftState

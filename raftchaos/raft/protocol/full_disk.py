@@ -9,8 +9,6 @@ The connections stay open, so halts still reach the peer. It also tells the othe
 the cause, and replace a leader without waiting for an election timeout. Safety does not depend on that message.
 """
 
-from __future__ import annotations
-
 import logging
 
 from raftchaos.raft.protocol.state import RaftState

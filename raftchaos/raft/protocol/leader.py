@@ -3,8 +3,6 @@
 "The library" is PySyncObj. It queues new entries, and appends them to the log in its next tick.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection
 from typing import Final

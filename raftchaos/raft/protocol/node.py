@@ -4,8 +4,6 @@ Each peer runs one node. "The library" is the Raft implementation PySyncObj, and
 Raft that the library would break. The *owner* is the object that runs the node and holds the state machine.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from pathlib import Path

@@ -8,8 +8,6 @@ The voters rest only while all is well. A new entry, a lease, a late reply, the 
 election each end the rest at once.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -7,8 +7,6 @@ A leader also has two kinds of temporary followers. A learner gets the log befor
 never has to wait for a peer with an empty log. A *removed peer* gets the log until it has learned of its removal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

@@ -4,8 +4,6 @@ A deposed leader may not know that it has been replaced. Before a leader answers
 and waits until a majority has answered in the leader's term. Concurrent reads share one *round* of pings.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The object whose methods the Raft library PySyncObj replicates. Every state change passes through it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftchaos.raft.pysyncobj_import import SyncObjConsumer, replicated

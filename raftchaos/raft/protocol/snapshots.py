@@ -4,8 +4,6 @@
 which it never syncs to disk. The durable copy of the snapshot is kept by the journal.
 """
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 Each peer runs one `RaftNode`. "The library" is the Raft implementation PySyncObj.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Each peer has one replica.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path

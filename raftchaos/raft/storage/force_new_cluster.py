@@ -1,7 +1,5 @@
 """Turns the Raft files of one stopped peer into a new cluster, like etcd's `--force-new-cluster`."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The file has two slots of one disk sector each, and every write overwrites the o
 no new disk space, except on a copy-on-write file system. An interrupted or failed write leaves the other slot intact.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

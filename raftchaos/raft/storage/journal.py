@@ -3,8 +3,6 @@
 A log entry is the tuple (payload, index, term).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -8,8 +8,6 @@ since the backup was made, so it remains beside the backup's older marker. Its s
 the restored log, which shows that the log has been rolled back.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The content of a Raft snapshot, on disk and on the network."""
 
-from __future__ import annotations
-
 from raftchaos.common.records import checksummed
 from raftchaos.common.records.formats import RAFT_SNAPSHOT
 from raftchaos.common.records.record import Record, pack, unpack

@@ -16,8 +16,6 @@ term). The *hard state* is the current term, the vote, and the flag `recovering`
 data. It is stored in the separate file `vote`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -4,8 +4,6 @@ The first frame is the *handshake*, in which the other side identifies itself. A
 *keepalive request* asks the other side to send one at once, so each side can choose its own timeout.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ after a crash, and the incumbent's connection is dead. To find out, the incumben
 its process, so a reply proves that there are two directories.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple

@@ -3,8 +3,6 @@
 The frame is either a *hello*, in which a peer identifies itself, or a *refusal* of the connection.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from typing import Annotated, Any, Final

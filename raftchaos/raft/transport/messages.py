@@ -3,8 +3,6 @@
 The Raft library PySyncObj does not validate its input, so only messages that match the schema are passed to it.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from raftchaos.raft.entries import Call

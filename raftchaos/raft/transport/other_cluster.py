@@ -7,8 +7,6 @@ never send a hello. Peers therefore also name their cluster in TLS's Server Name
 That name is not authenticated, so it causes only a warning, and never changes what the peer does.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from typing import Final

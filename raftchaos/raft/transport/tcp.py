@@ -11,8 +11,6 @@ voters, and on the side of an observer that has a task. Voters wait much longer 
 that rests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Identifies the libraries that have made the call of a finding, and selects their advice."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The advice for Java libraries."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.scan.advice.model import HTTP, POSTGRESQL, Advice, Library

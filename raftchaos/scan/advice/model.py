@@ -1,7 +1,5 @@
 """The types of the catalog of advice."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The advice for Node.js libraries."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.scan.advice.model import HTTP, MONGODB, MYSQL, POSTGRESQL, REDIS, SQL, Advice, Library

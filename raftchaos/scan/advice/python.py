@@ -1,7 +1,5 @@
 """The advice for Python libraries."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.scan.advice.model import HTTP, MYSQL, POSTGRESQL, REDIS, SQL, Advice, Library

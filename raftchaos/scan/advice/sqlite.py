@@ -1,7 +1,5 @@
 """The advice for SQLite, in which only a transaction that begins with the write lock keeps two requests apart."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

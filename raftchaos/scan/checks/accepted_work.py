@@ -13,8 +13,6 @@ Not a finding: a lost login, a value that the flow does not mind, such as a coun
 The case is not tested if the job is still in its broker.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 

@@ -13,8 +13,6 @@ A job that gives up and leaves a record is none, whatever its words are. The cas
 still queued.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Final

@@ -16,8 +16,6 @@ Not a finding: an error response to the write, a later invalidation, an entry th
 a counter, and a value that changes with each refill.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from http import HTTPStatus

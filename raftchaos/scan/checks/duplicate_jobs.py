@@ -4,8 +4,6 @@ Not a finding: any duplicate without that option, because most queues only promi
 report counts duplicates in any case.
 """
 
-from __future__ import annotations
-
 from raftchaos.scan.checks.framework.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.model import harms

@@ -17,8 +17,6 @@ number, nor a second call with other content, which may report the failure, unle
 Where the rows are read, they decide for a database: they show what an upsert, a procedure or a trigger has repeated.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from http import HTTPStatus
 from typing import Final

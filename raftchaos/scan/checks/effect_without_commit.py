@@ -9,8 +9,6 @@ call both show as a further write. A call may also be a query or a metric, so a 
 Not a finding: a request that has committed any record, or that makes any unusual write after the failure.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 

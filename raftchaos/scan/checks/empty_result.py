@@ -7,8 +7,6 @@ Not a finding: partial content, which is graceful degradation, and a new field, 
 may say that the response is incomplete. If the service does not parse the reply, an empty one may be valid.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final

@@ -18,8 +18,6 @@ A finding needs evidence for each of three premises, and every exception is the 
   right. If its columns, an unclear response or work in the background suggest that, it counts as not tested.
 """
 
-from __future__ import annotations
-
 import re
 from http import HTTPStatus
 from typing import Final

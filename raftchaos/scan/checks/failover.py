@@ -7,8 +7,6 @@ Not a finding: a pool that discards one connection after the other. If it keeps 
 bursts, the case is not tested.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final
 

@@ -6,8 +6,6 @@ repetition would prove nothing, and the finding ends the scan. The control is th
 Not a finding: a failure that ends within the time for recovery.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common.records.record import Record, Text

@@ -11,8 +11,6 @@ processor time, so above twelve requests a bystander must fail twice in a row. A
 still looks like a full pool, so replay a finding from a busy machine on an idle one.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -6,8 +6,6 @@ Not a finding: work that is done within `--timeout`, as by a worker that retries
 is not tested.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final

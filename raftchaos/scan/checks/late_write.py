@@ -8,8 +8,6 @@ Not a finding: a write with other content, which may clean up, and the completio
 stored a record.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common.records.record import Finite, Text

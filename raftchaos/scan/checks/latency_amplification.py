@@ -7,8 +7,6 @@ Not a finding: calls that are pipelined or concurrent, since they share their de
 fix, so the matrix only shows their number.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable

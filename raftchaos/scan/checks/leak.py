@@ -10,8 +10,6 @@ Not a finding: a circuit breaker that closes again, a rate limit, and a rollback
 its pool.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

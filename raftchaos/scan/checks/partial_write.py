@@ -13,8 +13,6 @@ written, which is a lost update.
 Not a finding: a part that is given up at a savepoint, a record of the failure, and a retry that watches again.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -29,8 +29,6 @@ many writes that each follow a read, only the first two and the last are held. A
 trigger only fills in the new row, reads and writes in one statement, or updates rows that are not compared.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from http import HTTPStatus
 from typing import Final

@@ -7,8 +7,6 @@ Not a finding: an endpoint for liveness, one that does not call the dependency, 
 need.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.reports.text import format_duration

@@ -12,8 +12,6 @@ Not a finding: a backoff or a circuit breaker that ends by itself, one or two la
 response that a restart does not bring back either.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common.records.record import Count, Finite, Integer, Text

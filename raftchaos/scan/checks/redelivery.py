@@ -8,8 +8,6 @@ error is suspicious, unless the second copy of every serial run gets it too. So 
 only some runs.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 

@@ -7,8 +7,6 @@ Not a finding: a pool that discards its idle connections one after the other, an
 once.
 """
 
-from __future__ import annotations
-
 import statistics
 from collections import Counter
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ Not a finding: status 503, which tells the client to try another instance. A dev
 signal goes straight to the server, so make sure yourself that a wrapper such as `npm start` passes it on.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 

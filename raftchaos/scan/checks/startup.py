@@ -8,8 +8,6 @@ any start changes, that keeps changing, or that is refreshed within six times `-
 program of its own exits, the case is not tested.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.reports.text import format_duration

@@ -29,8 +29,6 @@ Some job queues do all their work in Redis scripts, which look the same whether 
 attempt. If such a script follows the failure of a job, only `background.long_outage` can tell, by reading the queue.
 """
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 from enum import StrEnum

@@ -10,8 +10,6 @@ Not a finding: any response in time, even an error. A call that is meant to bloc
 left silent, but its TCP handshake never hangs.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from raftchaos.common.records.record import Finite

@@ -9,8 +9,6 @@ client does next. A success without any of the request's data is suspicious, and
 Missing work is also only suspicious if the response differs from the usual ones, because it may report the error.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

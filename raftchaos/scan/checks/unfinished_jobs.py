@@ -7,8 +7,6 @@ less than a tenth of the sleep.
 Not a finding: a slow worker. The backlog of a stalled one belongs to `recovery`, if a new worker does it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.proxy.results.calls import CallProtocol

@@ -18,8 +18,6 @@ reported as unfinished.
 A retry that makes a new key is noticed in SQL and MongoDB, but not in a Redis `SET` or in the path of a PUT.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from http import HTTPStatus

@@ -6,8 +6,6 @@ Not a finding: the statuses 5xx, 408, 424 and 429. Neither is any status after a
 true, or beside other requests, which may conflict.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 

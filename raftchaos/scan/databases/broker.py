@@ -4,21 +4,19 @@ Job queues keep their jobs in lists, sets, sorted sets and streams. No library's
 in those counts, and only the names of the keys tell failed jobs from waiting ones. The entries stay in memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy from redis import exceptions
+lazy from redis.asyncio import Redis
 
 from raftchaos.common.network.address import parse_service, unix_socket_name
 from raftchaos.scan.history.later_state import NewEntries
-
-if TYPE_CHECKING:
-    from redis.asyncio import Redis
 
 log = logging.getLogger(__name__)
 
@@ -55,8 +53,6 @@ async def read_entries(address: str, login: RedisLogin) -> BrokerEntries | None:
     Raises:
         BrokerRefused: The server needs another login, or is part of a cluster.
     """
-    from redis import exceptions
-
     entries: dict[bytes, frozenset[object]] = {}
     try:
         async with asyncio.timeout(_TIMEOUT_SECONDS):
@@ -75,8 +71,6 @@ async def read_entries(address: str, login: RedisLogin) -> BrokerEntries | None:
 
 
 def _client(address: str, login: RedisLogin, database: int) -> Redis:
-    from redis.asyncio import Redis
-
     options: dict[str, Any] = {"db": database, "username": login.user, "password": login.password, "protocol": 2}
     options["retry"] = None  # A refused login must not be repeated.
     if (path := unix_socket_name(address)) is not None:

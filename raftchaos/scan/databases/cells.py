@@ -5,8 +5,6 @@ change. None of them is kept if the name of the column suggests a secret or pers
 of its table does.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import math

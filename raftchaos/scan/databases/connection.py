@@ -3,8 +3,6 @@
 The drivers block, so all methods except `abort` belong in a thread.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from abc import ABC, abstractmethod

@@ -4,8 +4,6 @@ A key may also be an email address, a phone number, or a token with which anyone
 its column and that of its table must all look harmless.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -4,8 +4,6 @@ These servers show no version of a row, so each reading computes checksums of al
 statement, so that none can reach the service through a pooler.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

@@ -5,8 +5,6 @@ service sends it. Such settings are a connection string, or variables and option
 last word, such as `DB_HOST`, `DB_USER` and `DB_PASSWORD`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import posixpath

@@ -8,8 +8,6 @@ A pooler may give the server's session to the service after each transaction. So
 and no statement is prepared.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math

@@ -1,7 +1,5 @@
 """The interface through which a scan reads the rows of its databases."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol

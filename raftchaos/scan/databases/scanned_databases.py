@@ -1,7 +1,5 @@
 """All databases of a scan behind one `RowReader`. The servers among them are learned from the trace."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager

@@ -9,8 +9,6 @@ The scan's connection must not change what the service experiences:
 - It leaves when the service drops or copies a database, which PostgreSQL refuses while another session is in it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
@@ -31,6 +29,8 @@ from raftchaos.scan.databases.tables import TableReader
 from raftchaos.scan.inputs.plan import RowsNotice, ScanNotice
 from raftchaos.scan.model.rows import UnreadReason
 from raftchaos.scan.proxies.tracer import now
+lazy from raftchaos.scan.databases.mysql import MySqlConnection
+lazy from raftchaos.scan.databases.postgresql import PostgreSqlConnection
 
 _MIN_FREE_CONNECTIONS: Final = 10
 """The free connections that a server needs for the scan to stay. Many pools open ten, but only under load."""
@@ -305,11 +305,7 @@ async def _leased_lock(
 def _new_connection(protocol: CallProtocol) -> Connection:
     """Return a connection that is not yet open. A scan imports only the driver that it needs."""
     if protocol is CallProtocol.POSTGRESQL:
-        from raftchaos.scan.databases.postgresql import PostgreSqlConnection
-
         return PostgreSqlConnection()
-    from raftchaos.scan.databases.mysql import MySqlConnection
-
     return MySqlConnection()
 
 

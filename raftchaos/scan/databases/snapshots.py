@@ -4,8 +4,6 @@ A snapshot has the real values, so it must stay in memory. Snapshots share the t
 changed, which makes them cheap to keep and to compare.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple

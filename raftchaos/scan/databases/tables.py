@@ -10,8 +10,6 @@ A reading narrows the changes down in four steps, and most readings end after on
 No statement reads more than `MAX_ROWS` rows of a table and one more, however large that is.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Compares rows and responses before and after a fault. Like rows, responses show only flags, states and amounts."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

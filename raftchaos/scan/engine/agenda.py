@@ -1,7 +1,5 @@
 """Decides which trials are due: those of every check at every site or, in a replay, those of a single finding."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence

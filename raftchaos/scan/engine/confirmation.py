@@ -1,7 +1,5 @@
 """Confirmation: a weakness becomes a finding if a control without the faults goes well, and it then shows again."""
 
-from __future__ import annotations
-
 import functools
 from collections import Counter
 from collections.abc import Callable, Hashable, Sequence

@@ -1,7 +1,5 @@
 """The state that the loops of one scan share: the clock, the callbacks, and the details of the findings."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field

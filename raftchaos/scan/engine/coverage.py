@@ -4,8 +4,6 @@ The status of a case or a site is never set, but computed from the plans and the
 if at least one trial was planned for it, and every planned trial has passed. Whatever is forgotten is *not tested*.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The trials of a service's deployment come last, in a loop of their own. A start 
 of the requests have left, and its plan needs their finished matrix.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine, Iterable, Sequence

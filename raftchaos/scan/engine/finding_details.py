@@ -5,8 +5,6 @@ until all cases are decided wherever it could spoil a later trial, as with a ser
 `--verify`. A log line belongs to a trial if its pattern occurs in each run of that trial, and not during learning.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Derives the findings and the suspicions of a scan from the conclusions of its log."""
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

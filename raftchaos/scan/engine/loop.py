@@ -16,8 +16,6 @@ To run trials always means the same:
 The loop names no check and no kind of workload. It knows them only through `BaseCheck` and `Workload`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Tells the user what the loop does: which trial runs, how much time is still needed, and each new finding."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final

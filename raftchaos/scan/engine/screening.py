@@ -1,7 +1,5 @@
 """Screening: every check judges every run, and the judgments go into the log. Nothing is run here."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Any

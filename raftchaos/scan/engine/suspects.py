@@ -10,8 +10,6 @@ suspect therefore runs alone afterward. In the order of their urgency, the suspe
 4. After lasting damage, each trial since the target last worked, until a finding explains that damage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -8,8 +8,6 @@ names its evidence. Hypothesis treats a failure that does not recur in the same 
 The log also has the *follow-up entries*, from which `suspects` chooses what must run again.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Container, Hashable, Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ No judgment depends on that assignment. It follows from the times and, while bot
 The calls of a worker, and any other work after a response, belong to no copy, although their job may.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from msgspec.structs import replace

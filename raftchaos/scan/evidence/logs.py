@@ -1,7 +1,5 @@
 """Finds the output that only a trial has caused, by comparing it with the output without faults."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

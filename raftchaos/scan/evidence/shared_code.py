@@ -8,8 +8,6 @@ Different requests may share logic whose one line makes several calls. So betwee
 if it reaches no table in both. What is a helper for one request is a helper in all.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence

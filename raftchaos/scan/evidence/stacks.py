@@ -5,8 +5,6 @@ neither in the one *before* the request nor in the one *after* it. A wrong line 
 gives None.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections import Counter

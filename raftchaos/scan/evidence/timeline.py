@@ -1,7 +1,5 @@
 """The calls and the other events of a trial, shortened to what a reader needs."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from typing import Final, NamedTuple

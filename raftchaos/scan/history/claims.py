@@ -1,7 +1,5 @@
 """The claim that a response makes to its client: that the request has succeeded, or that it has not."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from http import HTTPStatus
 

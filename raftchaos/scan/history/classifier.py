@@ -8,8 +8,6 @@
 3. A guess from the name. This module has all words from which the checks guess what a write is for.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import re

@@ -1,7 +1,5 @@
 """The trials of a deployment, and their histories. Times are in seconds."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from http import HTTPStatus
 

@@ -1,7 +1,5 @@
 """The ways in which a service differs from a normal run after the faults of a trial have ended."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final

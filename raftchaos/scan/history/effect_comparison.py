@@ -9,8 +9,6 @@ held calls. A writing request that gets over a held call therefore has that tria
 that may have continued after its transaction had timed out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence, Set
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ service writes. The checks of data compare the effect of a trial with it.
 A client cannot know what became of a commit that got no reply. The scan often can, because it has chosen the fault.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

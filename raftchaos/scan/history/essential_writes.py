@@ -3,8 +3,6 @@
 A write that is not essential makes its case *not tested*, and never lets it pass.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The call that a fault has hit: which of several with its name it was, and whether the service has noticed."""
 
-from __future__ import annotations
-
 from raftchaos.common.records.record import Count, Record, Texts
 from raftchaos.proxy.results.calls import Call, CallKind
 from raftchaos.scan.history.effects import names_of

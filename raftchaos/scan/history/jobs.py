@@ -4,8 +4,6 @@ A *worker* is a program that takes jobs from a queue. Each trial enqueues jobs o
 and counts how often each job is done. Times are in seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import StrEnum
 from typing import Final

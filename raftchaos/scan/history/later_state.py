@@ -8,8 +8,6 @@ normal run, which is watched in the same way:
 - Any other new value may record that the job has failed, whatever its words are.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass

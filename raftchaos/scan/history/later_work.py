@@ -8,8 +8,6 @@ Work is seen only if it begins within half a second, or within two seconds after
 its first six seconds. After a single failed call, a retry that comes more than a second after the response is missed.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

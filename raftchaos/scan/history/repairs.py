@@ -14,8 +14,6 @@ A repair counts only for the trial after which it was seen. Another fault may le
 the service needs to notice that: a crash also ends its list of the writes to make up for.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

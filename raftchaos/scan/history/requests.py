@@ -1,7 +1,5 @@
 """The history of a trial in which a request is sent."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from http import HTTPStatus

@@ -4,8 +4,6 @@ Rows show the result of triggers, procedures, cascades and upserts, which no sta
 changed them. So a table does not count in a run in which the background has written it too.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence

@@ -14,8 +14,6 @@ A running balance that is copied to a ledger has the second form too. So unless 
 must tell which of the two it is (`CounterKind`).
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

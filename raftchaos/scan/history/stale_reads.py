@@ -3,8 +3,6 @@
 The trace has the conditions of a read, but not its result. So it often shows only that a read has the right table.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ This is what `serializability` compares. The trace has digests in place of value
 writes store the same.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Set
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Which writes took effect, judging by their replies and by the fate of their transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 `raftchaos.scan.workloads.openapi` makes further ones from an OpenAPI document. Nothing here performs I/O.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping

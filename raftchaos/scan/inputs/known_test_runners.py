@@ -5,8 +5,6 @@ no request would get a race or a retry. Only a command that surely runs tests is
 unknown program is a batch job whatever its arguments are.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Sequence

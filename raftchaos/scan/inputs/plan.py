@@ -1,7 +1,5 @@
 """The input of a scan, the notices during its preparation, and the error that keeps it from starting."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum

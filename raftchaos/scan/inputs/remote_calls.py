@@ -3,8 +3,6 @@
 Only identifiers of the API are taken from a request, never its arguments. Nothing here performs I/O.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple

@@ -5,8 +5,6 @@ requests that it names. The jobs of a worker and the calls of an idle service be
 fingerprint alone decides.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The cases of a scan. Each is one check at one site, which is usually one call of one request."""
 
-from __future__ import annotations
-
 from dataclasses import KW_ONLY, dataclass
 from enum import StrEnum
 from typing import Final, Protocol

@@ -3,8 +3,6 @@
 The planning lies below the checks, and no check imports another, so a check and those that name it share a constant.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 ACCEPTED_WORK_RESTART: Final = "accepted_work.restart"

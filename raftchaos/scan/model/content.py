@@ -5,8 +5,6 @@ nothing about a fault. A value can also look stable and change later, because of
 difference is therefore evidence only if the same steps without the fault do not cause it.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The ways in which a request can depend on a dependency."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 

@@ -6,8 +6,6 @@ a skipped number gets only a note (`history.sequences`), and so does what a late
 `docs/reference/scan.md` has the same list for users.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The proxies whose addresses the user chooses, for a service whose connections the scan cannot capture."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit

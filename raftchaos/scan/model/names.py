@@ -4,8 +4,6 @@ A name is a verb, followed by a space and its object if it has one. Recordings a
 so its parts are read here.
 """
 
-from __future__ import annotations
-
 
 def method_of(name: str) -> str | None:
     """Return the word before the object, such as an HTTP method, or None if the name has no object."""

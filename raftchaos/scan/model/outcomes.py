@@ -1,7 +1,5 @@
 """The outcome of sending one request during a scan."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from functools import cached_property
 from http import HTTPStatus

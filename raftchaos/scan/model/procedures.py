@@ -3,8 +3,6 @@
 The procedures themselves perform I/O, so they are in a higher layer: `raftchaos.scan.procedures.kinds`.
 """
 
-from __future__ import annotations
-
 from dataclasses import KW_ONLY, dataclass
 from enum import Enum, auto
 from typing import Self

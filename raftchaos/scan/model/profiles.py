@@ -15,8 +15,6 @@ BEGIN, COMMIT and the other calls without data look the same in a request and in
 therefore have the same origin as its statements.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import statistics

@@ -1,7 +1,5 @@
 """The properties of each protocol that a scan uses. The advice for client libraries is in `advice`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The patterns by which a user names requests, such as `POST /api/*`."""
 
-from __future__ import annotations
-
 import re
 from fnmatch import fnmatchcase
 from typing import Final

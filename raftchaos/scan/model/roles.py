@@ -1,7 +1,5 @@
 """The purposes that a table or a column can have, and the ways in which a scan knows them."""
 
-from __future__ import annotations
-
 import glob
 from dataclasses import dataclass
 from enum import StrEnum

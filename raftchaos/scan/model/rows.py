@@ -4,8 +4,6 @@ These records end up in histories, recordings and findings, so they have digests
 flags, short states such as `accepted`, and the amount by which a number has changed.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The settings of a scan."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from signal import Signals
 from typing import Final

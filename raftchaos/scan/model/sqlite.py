@@ -4,8 +4,6 @@ A writing transaction appears as one write for each table and operation that its
 trace has no reads, and none of the statements that have changed nothing.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind

@@ -1,7 +1,5 @@
 """The data that a scan exchanges with the proxies: the faults of its trials, and the calls that they have seen."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, Any, Final
 

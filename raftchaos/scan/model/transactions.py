@@ -4,8 +4,6 @@ It needs the whole trace, since the COMMIT of a poller looks like that of the re
 but the common built-in ones may write. A view or a trigger that writes is not seen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final

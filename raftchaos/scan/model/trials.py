@@ -1,7 +1,5 @@
 """The trials of requests, which checks plan and procedures carry out."""
 
-from __future__ import annotations
-
 from dataclasses import KW_ONLY, dataclass, replace
 from enum import Enum, IntEnum, auto
 from functools import cached_property

@@ -4,8 +4,6 @@ Both take seconds, and one kind of job usually serves many requests. So each dis
 only one request, and the trials that are most likely to find a weakness come first.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

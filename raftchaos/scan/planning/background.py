@@ -1,7 +1,5 @@
 """The work that a service does between requests: its subscriptions, and the calls that it repeats."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from itertools import pairwise

@@ -5,8 +5,6 @@ dependency can have several, as a cache and a job queue in one Redis. Calls belo
 connection. If a request connects for each send, the names of its calls link it to the other requests.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """Assigns the trials of requests, and the reasons why there are none, to the sites by which coverage is counted."""
 
-from __future__ import annotations
-
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.model.cases import Exemption, Gap, Site
 from raftchaos.scan.model.profiles import RequestProfile, call_key

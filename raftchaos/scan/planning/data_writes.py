@@ -5,8 +5,6 @@ same in between. So the first request should wait after that read, and before it
 such as the update of a token's last use, often come earlier and are no guide to that place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

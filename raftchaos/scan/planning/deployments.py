@@ -1,7 +1,5 @@
 """Plans the trials of a deployment from what the trials of the requests have shown."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from http import HTTPStatus
 from typing import Final

@@ -14,8 +14,6 @@ An *alert* tells the operators of an error. It is no effect of the request, no r
 Every other unusual write still counts, because it may be a compensation or a fallback.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

@@ -5,8 +5,6 @@ call was affected, and the trial is then repeated. All Redis scripts share the n
 for the enqueuing of a job may hit the script of a worker.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """The trials of the first round, which gives every part of a service its most promising trial before any gets more."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftchaos.scan.model.profiles import RequestProfile

@@ -1,7 +1,5 @@
 """The trials that interrupt the writes of a request. The checks for damaged data share them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final

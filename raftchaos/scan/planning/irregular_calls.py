@@ -16,8 +16,6 @@ The checks for writes, isolation and latency test only regular calls. Only the c
 since it alone removes what a failure leaves in the cache.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ response, so outside writes, and the calls that follow a message to a broker, ar
 call, and sees whether the response comes.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The knowledge of a scan, which is all that checks may base their plans and judgments on."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Callable, Iterable

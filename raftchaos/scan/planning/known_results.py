@@ -9,8 +9,6 @@ The checks then judge the earlier history. The trial runs after all if one of th
 with `--verify`, which sees more than the trace does.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

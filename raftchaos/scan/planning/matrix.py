@@ -6,8 +6,6 @@ a dependency, a further fault at that dependency cannot change the outcome. A fa
 rare, so larger sets are not tried.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence, Set
 from itertools import combinations
 

@@ -3,8 +3,6 @@
 They hold what was measured rather than what follows from it, so that changed rules can be applied to a scan recording.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ its kind (a ratio estimator). A trial that has reused an earlier result counts a
 not included.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence

@@ -10,8 +10,6 @@ Keys in Redis select no pair, and in SQLite a write stands for the read. The tra
 isolation level, so in MySQL the default, REPEATABLE READ, is assumed.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace

@@ -6,8 +6,6 @@ service, those that may follow the response or come from a worker, those whose n
 update a timestamp.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import Counter

@@ -11,8 +11,6 @@ A scan covers all parts of a service before it tests any of them in depth. It pr
 4. Each other call gets a reset and an error reply.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum, auto
 from typing import Final, NamedTuple

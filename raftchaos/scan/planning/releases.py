@@ -7,8 +7,6 @@ Held calls overlap, so their trace cannot be attributed to requests. But the tra
 on its connection. This module only selects the transactions that deserve a trial alone, and finds no weakness itself.
 """
 
-from __future__ import annotations
-
 from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import transactions

@@ -1,7 +1,5 @@
 """The results of trials with several copies of a request, as far as they make further trials needless."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from typing import Final

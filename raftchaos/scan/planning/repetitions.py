@@ -5,8 +5,6 @@ interruptions, even in a replay. A single reset is not needed: the service eithe
 one.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Callable, Iterator

@@ -5,13 +5,11 @@ steps of its flow. All queues are heaps from which finished trials are removed l
 however many trials are pending.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections import Counter, defaultdict
 from collections.abc import Container, Hashable, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -58,9 +56,6 @@ class _HeldCallEntry(NamedTuple):
     launch_order: tuple[int, int]
     number: int
     trial: Trial
-
-
-_EntryT = TypeVar("_EntryT", _Entry, _HeldCallEntry)
 
 
 class Schedule:
@@ -178,9 +173,11 @@ class Schedule:
         entries.sort(key=lambda entry: (entry.launch_order, entry.number))
         return [entry.trial for entry in entries]
 
-    def _peek(self, heap: list[_EntryT], count: int, key: Hashable, pending: Container[bytes]) -> list[_EntryT]:
+    def _peek[EntryT: (_Entry, _HeldCallEntry)](
+        self, heap: list[EntryT], count: int, key: Hashable, pending: Container[bytes]
+    ) -> list[EntryT]:
         """Return the best entries of a heap, and remove those on the way that are finished or have another key now."""
-        entries: dict[bytes, _EntryT] = {}
+        entries: dict[bytes, EntryT] = {}
         while heap and len(entries) < count:
             entry = heapq.heappop(heap)
             if entry.trial.key in pending and self._batch_key(entry.trial) == key:

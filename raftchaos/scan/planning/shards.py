@@ -5,8 +5,6 @@ cases of a request form one group, since checks compare the trials of a request.
 form groups of their own, so that only one shard pays for each.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 A transaction can be held, or its commit can fail. Checks plan these as for any database, and need not know SQLite.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -8,8 +8,6 @@ Unlike a paused server, the real one still takes the producer's jobs, and may ha
 waiting.
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import math

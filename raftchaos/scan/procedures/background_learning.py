@@ -1,7 +1,5 @@
 """Learns the subscriptions and the periodic calls of a service, by watching it while it gets no request."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import replace

@@ -5,8 +5,6 @@ since each call was last seen. It waits for the calls before a restart would hid
 that ends before this wait has not tested those calls.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftchaos.scan.history.deviations import Deviations

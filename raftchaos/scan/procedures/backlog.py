@@ -10,8 +10,6 @@ With AMQP, each connection is reset at its first delivery. A reset at the first 
 threads finish its prefetched jobs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

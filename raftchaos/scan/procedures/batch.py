@@ -5,8 +5,6 @@ its batch begins on a service that is known to work, and has the recovery of its
 damage that follows can be attributed to it. Held calls run like a trial that is alone, but overlap with each other.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Hashable, Sequence
 from dataclasses import replace

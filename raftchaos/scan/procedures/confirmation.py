@@ -1,7 +1,5 @@
 """The runs that confirm a weakness in the trial of a request: a control without the faults, and a repetition."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 These are facts. The engine decides what they mean: it lets the checks judge each run, and chooses the suspects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -12,8 +12,6 @@ a lock. Otherwise the scan continues with the request as it is now.
 A request that is still refused after a restart, or without the possibility of one, is dropped (`refusals`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections import Counter

@@ -5,8 +5,6 @@ engine gets the trials that have run since the request last worked, among which 
 trial was not it.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Requests in flight, which a procedure waits for while it keeps reading the trace."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Coroutine, Iterable

@@ -6,8 +6,6 @@ Before that, the write of another job is only delayed. If that job stays open me
 and not its acknowledgment.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

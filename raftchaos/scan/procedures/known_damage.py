@@ -4,8 +4,6 @@ The user may accept a finding, so it must not cover any damage but its own. It e
 that has followed a fault at its dependency.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raftchaos.scan.history.requests import History

@@ -1,7 +1,5 @@
 """Reveals what a failed request does later: whether it still makes its writes, or leaves its transaction open."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

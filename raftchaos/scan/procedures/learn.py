@@ -1,7 +1,5 @@
 """Learning, which sends each request without faults, and watches the idle service."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import math

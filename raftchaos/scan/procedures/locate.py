@@ -7,8 +7,6 @@ sign of such work calls for a second send.
 A further send holds a sample of the request's calls, whose stacks show which code is only a helper.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """The interface of a procedure, which is the way to carry out one kind of trial."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import replace

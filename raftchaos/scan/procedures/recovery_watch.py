@@ -5,8 +5,6 @@ of the idle service. Each method waits until its part is normal, and returns wha
 the service has exited. None of them restarts the service, or decides whether a difference is a weakness.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final

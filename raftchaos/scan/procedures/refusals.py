@@ -5,8 +5,6 @@ up, all others are tried briefly. A flow is dropped as a whole: the steps after 
 before it would be neither checked nor cleaned up. Only a read that works without its flow stays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Final

@@ -3,8 +3,6 @@
 `Repetition.run` has the steps that all of these share. Each subclass supplies one way to interfere with the first copy.
 """
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from collections import Counter

@@ -1,7 +1,5 @@
 """Reads the rows before a request, and tells later what has changed since."""
 
-from __future__ import annotations
-
 from typing import Self
 
 from raftchaos.scan.databases.reader import RowReader

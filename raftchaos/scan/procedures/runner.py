@@ -1,7 +1,5 @@
 """Runs one trial: inject its faults, send its request, revert the faults, and measure the recovery."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Sends a request without faults, and watches the service until all that the request has caused is over."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The service as all procedures see it: its requests, its proxies, its health, and what is known about it."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import defaultdict

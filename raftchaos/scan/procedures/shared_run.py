@@ -13,8 +13,6 @@ A step that keeps leaving its path, as with a token that is valid only once, get
 not help either, as with a circuit breaker, all of its trials run alone.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable
 from dataclasses import replace

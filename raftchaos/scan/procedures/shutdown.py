@@ -1,7 +1,5 @@
 """The end of a graceful shutdown, which services and workers share."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.scan.proxies.tracer import Tracer, now

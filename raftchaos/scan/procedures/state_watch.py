@@ -1,7 +1,5 @@
 """Watches the data of a paused flow: its later reads, the rows, and the entries of the brokers."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Runs the command, or requests the URL, with which the user checks an invariant of their data."""
 
-from __future__ import annotations
-
 import asyncio
 from http import HTTPStatus
 from typing import Final

@@ -1,7 +1,5 @@
 """A worker under scan, and its jobs: enqueuing them, waiting for them, and starting the worker again."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """Collects the mail addresses that are new in each run of a flow, so that a mail to one of them can be recognized."""
 
-from __future__ import annotations
-
 from typing import Final, Protocol, runtime_checkable
 from urllib.parse import unquote, unquote_plus
 

@@ -4,8 +4,6 @@ The proxy process creates the folder, and keeps a file in it locked for as long 
 its proxy process outlives the other removes the folder. If both are killed, the next scan does.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import secrets

@@ -1,7 +1,5 @@
 """Starts the proxy process of a scan, and its proxies."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

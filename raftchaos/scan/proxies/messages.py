@@ -1,7 +1,5 @@
 """The operation that a scan's proxy process has in addition to those of `raftchaos.proxy.control`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import field

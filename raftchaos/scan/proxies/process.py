@@ -6,8 +6,6 @@ It creates the `ScanFolder`. It exits and removes that folder as soon as the sca
 happens. All of its faults end with it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -4,8 +4,6 @@ A scan sends far more requests than a user does, so such a refusal says nothing 
 ends may be damage, such as a leaked slot. The wait is therefore given up after a while, unless a restart cannot help.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

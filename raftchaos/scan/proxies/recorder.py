@@ -1,7 +1,5 @@
 """Records the trace of a proxy: its calls, without their content."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 from typing import Final

@@ -1,7 +1,5 @@
 """The session through which a scan switches the faults of its proxies, and receives the calls that they saw."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

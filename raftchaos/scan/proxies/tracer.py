@@ -1,7 +1,5 @@
 """A scan's view of the proxies: the faults that are active, and the calls that the proxies have seen."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Collection, Iterable

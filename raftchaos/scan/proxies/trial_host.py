@@ -5,8 +5,6 @@ reverted and no further one is accepted. The scan would otherwise attribute to i
 them. Nothing here reads a clock: the caller passes the time in seconds since boot.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple

@@ -9,8 +9,6 @@ The data follows the types, as with msgspec, except in these ways:
 - An `Outcome` includes its content, which is not one of its fields.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import hashlib

@@ -4,8 +4,6 @@ They are in the order of their occurrence, so the observations before a history 
 them is a judgment.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final, NamedTuple

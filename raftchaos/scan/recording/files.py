@@ -4,8 +4,6 @@ The file is compressed with xz. Its first line names the format and its version,
 JSON. So `xzcat` shows all that it contains.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import lzma

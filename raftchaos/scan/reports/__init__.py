@@ -4,14 +4,15 @@
 form is the `ScanReport` itself. None of these modules knows a check.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftchaos.reports.formats import FORMATS
-
-if TYPE_CHECKING:
-    from raftchaos.scan.results.report import ScanReport
+lazy from raftchaos.reports.json import render_json
+lazy from raftchaos.reports.writers import render_format
+lazy from raftchaos.scan.reports.document import scan_document
+lazy from raftchaos.scan.reports.junit import scan_suite
+lazy from raftchaos.scan.reports.sarif import sarif_log
+lazy from raftchaos.scan.results.report import ScanReport
 
 SCAN_FORMATS: Final = {**FORMATS, "sarif": ".sarif"}
 """The file name extension of each format of a scan's report."""
@@ -19,13 +20,6 @@ SCAN_FORMATS: Final = {**FORMATS, "sarif": ".sarif"}
 
 def render_scan_report(report: ScanReport, form: str) -> str:
     """Render a report in the format named `form`, a key of `SCAN_FORMATS`."""
-    # These imports would slow down `raftchaos scan --help`, and a scan that writes no report.
-    from raftchaos.reports.json import render_json
-    from raftchaos.reports.writers import render_format
-    from raftchaos.scan.reports.document import scan_document
-    from raftchaos.scan.reports.junit import scan_suite
-    from raftchaos.scan.reports.sarif import sarif_log
-
     if form == "sarif":
         return render_json(sarif_log(report))
     return render_format(

@@ -1,7 +1,5 @@
 """The details of a finding as lines of plain text, for a fixed-width font."""
 
-from __future__ import annotations
-
 import itertools
 import textwrap
 from collections.abc import Sequence

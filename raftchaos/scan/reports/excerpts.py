@@ -1,7 +1,5 @@
 """Select the part of a finding's details that the terminal shows by default."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Sequence
 from difflib import SequenceMatcher

@@ -1,7 +1,5 @@
 """The parts of a report that all formats select in the same way."""
 
-from __future__ import annotations
-
 from raftchaos.common.text import format_names
 from raftchaos.scan.results.report import ReasonKind, ReasonStatus, ReportedFinding, ScanReport
 

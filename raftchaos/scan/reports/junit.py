@@ -5,8 +5,6 @@ server can track a case across builds. A new finding is a failure. An accepted f
 not test, is skipped and never passed.
 """
 
-from __future__ import annotations
-
 from raftchaos.reports.junit import STATUS_BY_VERDICT, Case, Result, Status, Suite
 from raftchaos.scan.model.cases import CaseStatus
 from raftchaos.scan.model.criticality import Criticality

@@ -1,7 +1,5 @@
 """The report of a scan in SARIF 2.1.0 (OASIS), which code hosts show on the lines of a pull request."""
 
-from __future__ import annotations
-
 from pathlib import PurePath
 from typing import Any, Final
 from urllib.parse import quote

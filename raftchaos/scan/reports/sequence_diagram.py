@@ -1,7 +1,5 @@
 """Draw a timeline as a sequence diagram in SVG, with a lifeline for the service and one for each dependency."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Decides whether the entries of the accepted-findings file cover a finding, in each request that has it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftchaos.scan.model import check_names

@@ -1,7 +1,5 @@
 """The evidence that goes with a finding: source lines, statements and logs."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from raftchaos.common.schema.api_body import ApiObject

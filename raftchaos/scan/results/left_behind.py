@@ -3,8 +3,6 @@
 They are read from the rows where possible. Otherwise they are inferred from the calls and the responses.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence

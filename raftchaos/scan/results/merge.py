@@ -1,7 +1,5 @@
 """Merges the results of shards into that of a whole scan, which can pass only if all shards are there and agree."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence

@@ -5,8 +5,6 @@ follow, beginning with those whose removal changes what another scan would see. 
 this scan has left out.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from enum import StrEnum

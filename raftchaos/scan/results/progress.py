@@ -1,7 +1,5 @@
 """The events by which a running scan reports its progress."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raftchaos.scan.model.cases import Site

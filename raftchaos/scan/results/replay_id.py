@@ -4,8 +4,6 @@ It consists of the check's name and of short digests of names that the report sh
 and the ID from a CI job works on a laptop.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from dataclasses import dataclass

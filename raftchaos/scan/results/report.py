@@ -4,8 +4,6 @@ It has no type that belongs to a particular check, so a new check changes no for
 The wording of its texts may change between releases.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -11,8 +11,6 @@ another keeps its fingerprint, its trial and its replay ID, and another request 
 (`acceptance`).
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The result of a scan as data: what it learned, what it found, and how each case ended."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from enum import StrEnum

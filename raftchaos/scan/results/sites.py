@@ -1,7 +1,5 @@
 """The coverage of a scan: the sites at which it injects faults, and how many of them it has tested."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import StrEnum
 

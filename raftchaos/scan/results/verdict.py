@@ -14,8 +14,6 @@ has stayed broken or broken without a known cause. Like Elle (Kingsbury and Alva
 analysis unknown, and not valid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """The credentials in `.env` and its relatives, which a service may load by itself."""
 
-from __future__ import annotations
-
 import io
 import itertools
 import os
@@ -9,6 +7,9 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
+
+lazy from dotenv import dotenv_values
+lazy from dotenv.parser import parse_stream
 
 from raftchaos.scan.secrets.redaction import secrets_in
 
@@ -46,9 +47,6 @@ def _read_env_files(folder: Path, command: Sequence[str]) -> list[str]:
 
 
 def _variables_in(text: str) -> dict[str, str]:
-    from dotenv import dotenv_values
-    from dotenv.parser import parse_stream
-
     # The library would log a warning for each invalid statement.
     statements = [statement for statement in parse_stream(io.StringIO(text)) if statement.key and not statement.error]
     valid_text = "".join(statement.original.string for statement in statements)
@@ -56,8 +54,6 @@ def _variables_in(text: str) -> dict[str, str]:
 
 
 def _secrets_in(text: str) -> list[str]:
-    from dotenv.parser import parse_stream
-
     statements = [statement for statement in parse_stream(io.StringIO(text)) if statement.key or statement.error]
     secrets = []
     # Loaders differ in which of two assignments wins, and in their escapes, quotes and comments. Each reading counts.

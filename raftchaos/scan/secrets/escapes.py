@@ -4,8 +4,6 @@ Encoders disagree on which characters they escape, and how, so the forms of a st
 unambiguous, however. The text is therefore decoded, and each match is traced back to the characters that it came from.
 """
 
-from __future__ import annotations
-
 import base64
 import codecs
 import html

@@ -1,7 +1,5 @@
 """The values that a scan must keep out of its reports, even if the service logs them."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path

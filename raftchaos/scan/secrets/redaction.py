@@ -4,8 +4,6 @@ The secrets that the scan knows are removed wherever they occur. Any other is re
 everything that is written like a value is removed too: quoted text, queries, and words that mix letters and digits.
 """
 
-from __future__ import annotations
-
 import base64
 import itertools
 import re

@@ -3,8 +3,6 @@
 The hooks reach their containers through bind mounts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The interface by which a scan looks into a target, to explain its findings."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

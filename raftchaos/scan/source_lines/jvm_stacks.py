@@ -4,8 +4,6 @@ The JDK's `jcmd` makes the JVM open that socket. It takes longer to start than m
 thread dumps themselves are requested directly.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -5,8 +5,6 @@ names the number of the wanted snapshot, or 0, and each process answers in `PID.
 fork, and are not captured as a dependency.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

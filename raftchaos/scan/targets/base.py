@@ -3,8 +3,6 @@
 Procedures know a target only through these, so it need not be a process on this machine.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractAsyncContextManager
 from signal import Signals
 from typing import Protocol, runtime_checkable

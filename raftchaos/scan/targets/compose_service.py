@@ -1,7 +1,5 @@
 """A service of a Docker Compose project as the subject of a scan. It has the interface of `ScannedCommand`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
@@ -11,7 +9,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from signal import Signals
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from yarl import URL
 
@@ -35,8 +33,6 @@ from raftchaos.scan.secrets.env_files import secrets_in_env_files
 from raftchaos.scan.secrets.redaction import secrets_in, secrets_in_command
 from raftchaos.scan.targets import ports
 from raftchaos.scan.targets.process import LoggedProgram, ScannedCommand, pause_within_lease
-
-T = TypeVar("T")
 
 _STOP_GRACE_SECONDS: Final = 1
 _LISTEN_POLL_SECONDS: Final = 0.05
@@ -178,7 +174,7 @@ class ComposeService(LoggedProgram):
                 wait.cancel()
             await asyncio.gather(*waits, return_exceptions=True)
 
-    async def start_and_wait_for(self, work: Callable[[], Awaitable[T]]) -> T | None:
+    async def start_and_wait_for[T](self, work: Callable[[], Awaitable[T]]) -> T | None:
         result = await super().start_and_wait_for(work)
         await self.verify()
         return result

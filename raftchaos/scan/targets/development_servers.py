@@ -1,7 +1,5 @@
 """Recognizes the servers that are not meant for production, and whose shutdown therefore says nothing about it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from pathlib import PurePath

@@ -1,7 +1,5 @@
 """Finds the programs of this machine that use a dependency of the scanned command, but are not captured."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

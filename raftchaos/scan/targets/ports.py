@@ -1,7 +1,5 @@
 """Finds out whether a target accepts connections at its origins, or a dependency at its address."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Iterable

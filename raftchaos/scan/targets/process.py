@@ -1,7 +1,5 @@
 """The user's command during a scan: a service, a worker or a batch job."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
@@ -12,7 +10,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from signal import SIGCONT, SIGSTOP, Signals
-from typing import TYPE_CHECKING, BinaryIO, Final, Protocol, Self, TypeVar
+from typing import BinaryIO, Final, Protocol, Self
 
 import psutil
 
@@ -27,12 +25,8 @@ from raftchaos.scan.secrets.env_files import secrets_in_env_files
 from raftchaos.scan.secrets.redaction import Redactor, secrets_in, secrets_in_command
 from raftchaos.scan.targets import ports
 from raftchaos.scan.targets.process_tree import command_lines, is_alive, listening_ports, main_processes
-
-if TYPE_CHECKING:
-    from raftchaos.capture.session import Capture
-    from raftchaos.capture.traffic_relay import TrafficRelay
-
-T = TypeVar("T")
+lazy from raftchaos.capture.session import Capture  # A scan without a command must not need Linux.
+lazy from raftchaos.capture.traffic_relay import TrafficRelay
 
 _TAIL_BYTES: Final = 2_000
 """How much of the command's output an error message quotes. This is about one screen."""
@@ -185,7 +179,7 @@ class LoggedProgram(ABC):
         """Wait for `is_listening`. Return an origin that is still closed at the deadline (monotonic), or None."""
         return await ports.wait_until_listening(origins, deadline)
 
-    async def start_and_wait_for(self, work: Callable[[], Awaitable[T]]) -> T | None:
+    async def start_and_wait_for[T](self, work: Callable[[], Awaitable[T]]) -> T | None:
         """Start the command, and return the result of `work`. If the command exits first, return None."""
         process = await self.start()
         working = asyncio.ensure_future(work())
@@ -349,8 +343,6 @@ class ScannedCommand(LoggedCommand):
     def __init__(
         self, proxies: ProxyProvider, plan: ScanPlan, on_notice: Callable[[ScanNotice], None], traffic: TrafficRelay
     ) -> None:
-        from raftchaos.capture.session import Capture  # A scan without a command must not need Linux.
-
         super().__init__(plan.command, plan.ca_files)
         self.name = public_name(plan.command)
         self.capture: Capture = Capture(proxies, hosts=plan.hosts, traffic=traffic)

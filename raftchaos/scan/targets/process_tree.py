@@ -1,7 +1,5 @@
 """Finds the main process of a command, which may run below wrappers such as `sh -c`, `npm start` or `go run`."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable

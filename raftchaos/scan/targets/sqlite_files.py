@@ -7,8 +7,6 @@ The sampling misses an encrypted database, a write that changes nothing when it 
 `fsync`. It sees a service that the scan has not started only if the user may inspect the process at its port.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

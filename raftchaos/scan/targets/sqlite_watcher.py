@@ -17,7 +17,7 @@ end of the input. Each line of its output is a JSON array of a `Fact` and a path
 The watcher also runs in a container, and therefore uses only the standard library.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - this file also runs in Python 3.11
 
 import collections
 import contextlib

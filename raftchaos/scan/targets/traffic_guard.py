@@ -8,8 +8,6 @@ without that host would cause findings of the scan's own making.
 A flow that is made between trials has its first runs only then. `first_runs` returns to the first mode for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

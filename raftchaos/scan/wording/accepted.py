@@ -4,8 +4,6 @@ Linters call such a file a baseline. It is YAML, meant to be committed and revie
 requests are compared. An entry may also name a suspicion or a gap (`results.verdict`).
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable, Sequence
 from typing import Any, Final

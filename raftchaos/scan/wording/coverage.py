@@ -1,7 +1,5 @@
 """The wording of what a scan covered: the matrix, what the scan did not test, and what it did not touch."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final

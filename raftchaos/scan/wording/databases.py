@@ -1,7 +1,5 @@
 """Say which databases a scan reads, and which rows it has not read."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 Each part is meant for one line of a terminal, so it has counts in place of lists, and names at most one subject.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Final, assert_never

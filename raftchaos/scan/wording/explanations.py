@@ -1,7 +1,5 @@
 """The explanations of why something was not tested, each with its cause and its remedy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The numbers of a scan's findings, and the wording of each with all that it includes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

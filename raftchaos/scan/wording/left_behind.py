@@ -1,7 +1,5 @@
 """Words what the requests from an OpenAPI document have changed, and what they have left behind."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Words the operations that a scan leaves out, with one line for each cause."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """The wording of the reasons for a verdict: the suspicions, the gaps, and what a pass would need."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common.verdict import Verdict

@@ -1,7 +1,5 @@
 """The sentences about the requests that a scan has dropped."""
 
-from __future__ import annotations
-
 from raftchaos.common.text import format_names
 from raftchaos.scan.results.scan_result import Refusal
 from raftchaos.scan.wording.sentences import describe_outcome, request_label, without_backticks

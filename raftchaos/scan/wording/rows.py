@@ -1,7 +1,5 @@
 """The wording of the rows behind a finding: what was expected, and what was found."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The phrases that checks and reports share."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Build the report of a scan: its verdict and its results in sentences."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

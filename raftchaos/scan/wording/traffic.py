@@ -1,7 +1,5 @@
 """The words for the traffic to other machines."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The phrases that the checks of a worker share, and the table of its trials."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,14 +1,11 @@
 """The program of a scan, together with its proxies, its secrets, and what watches its other traffic and its files."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
 import os
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from raftchaos.capture.compose.project import Project
 from raftchaos.capture.router import CapturedDependency
@@ -36,9 +33,7 @@ from raftchaos.scan.targets.ports import is_reachable
 from raftchaos.scan.targets.process import ScannedCommand
 from raftchaos.scan.targets.sqlite_files import SqliteWatch, local_name
 from raftchaos.scan.targets.traffic_guard import TrafficGuard
-
-if TYPE_CHECKING:
-    from raftchaos.scan.databases.sqlite.database import SqliteDatabase
+lazy from raftchaos.scan.databases.sqlite.database import SqliteDatabase
 
 
 class ScanEnvironment:

@@ -7,8 +7,6 @@ question covers its traffic, and its secrets are known before anything is record
 only when the scan asks for them, between trials. They bring no new secret, since they share the login of the start.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final

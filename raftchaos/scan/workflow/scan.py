@@ -11,15 +11,12 @@ The steps are:
 4. Add to its result what the engine cannot know, and stop the program and the proxy process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -76,9 +73,7 @@ from raftchaos.scan.workloads.jobs import JobWorkload
 from raftchaos.scan.workloads.openapi.service import AskToken
 from raftchaos.scan.workloads.producer import create_job_tracker
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
-
-if TYPE_CHECKING:
-    from raftchaos.scan.recording.files import Recorder
+lazy from raftchaos.scan.recording.files import Recorder  # Some builds of Python lack the module `lzma`.
 
 
 class Scan:
@@ -287,8 +282,6 @@ class Scan:
         plan = self._plan
         if plan.recording_file is None:
             return
-        from raftchaos.scan.recording.files import Recorder  # Some builds of Python lack the module `lzma`.
-
         # A batch job is named after its command, including the paths of the user's files.
         batch_job = self._startup.batch_job
         private_names = [] if batch_job is None else [batch_job.name]

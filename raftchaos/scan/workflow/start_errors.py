@@ -1,7 +1,5 @@
 """The errors of a scan that cannot begin. Each says what was found, and what to do about it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

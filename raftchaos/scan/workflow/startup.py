@@ -1,7 +1,5 @@
 """Starts a service or a batch job, waits until it works, and returns the requests with which its scan begins."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -4,8 +4,6 @@ A `Workload` acts. Its `Planner` only computes: it says which trials there are, 
 `EvidenceSource` provides what a report shows beside a finding.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 The job is the only request of its scan. Each send is one run, and the exit code takes the place of a response.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind

@@ -1,7 +1,5 @@
 """The workload of a deployment, which follows that of the requests: readiness, starts and stops."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from typing import Final

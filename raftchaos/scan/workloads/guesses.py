@@ -4,8 +4,6 @@ Checks are pure, so a trial can be judged again as if the user had contradicted 
 it rests on the guess. No check has to keep track of that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 

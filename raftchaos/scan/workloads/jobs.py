@@ -8,8 +8,6 @@ Jobs are numbered from 1, and each trial owns a range of numbers. The result of 
 After each trial and at the end, the results that have changed are reported as noticed later.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import Final, NamedTuple

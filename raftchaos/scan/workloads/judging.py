@@ -3,8 +3,6 @@
 These functions are pure. A live scan judges through them, and so does the test that judges scan recordings again.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -1,14 +1,12 @@
 """Connects the scan of a worker to the user's producer, and to the source that lists the jobs that are done."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
 
 from raftchaos.capture.process import ProcessOptions, SupervisedProcess, open_pipe, start_process
 from raftchaos.probes.jobs.commands import StderrTail, user_command
@@ -17,9 +15,7 @@ from raftchaos.probes.jobs.producer import CommandProducer
 from raftchaos.probes.jobs.tracker import JobTracker, new_ledger_id
 from raftchaos.probes.results.job_ledger import JobLedger
 from raftchaos.scan.inputs.plan import WorkerPlan
-
-if TYPE_CHECKING:
-    from raftchaos.scan.targets.process import ScannedCommand
+lazy from raftchaos.scan.targets.process import ScannedCommand
 
 _EXIT_TIMEOUT_SECONDS: Final = 1.0
 

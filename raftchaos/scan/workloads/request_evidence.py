@@ -1,7 +1,5 @@
 """The timelines and the stacks that a report shows for the findings of requests."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Takes the requests of a service from their source, and learns them one flow at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftchaos.scan.history.requests import History

@@ -1,7 +1,5 @@
 """The planner of a service that answers requests. It connects the pure modules of `planning` to the engine."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Final

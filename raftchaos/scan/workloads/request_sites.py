@@ -1,7 +1,5 @@
 """The sites of a service that answers requests, and the reasons why some of them get no trials."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Set
 from typing import Final

@@ -1,7 +1,5 @@
 """The workload of a service that answers requests. A batch job counts as a request."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from dataclasses import dataclass, field
 from typing import Final

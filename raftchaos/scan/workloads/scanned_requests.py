@@ -1,7 +1,5 @@
 """Describes for the result what a scan has learned about each request."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raftchaos.scan.planning import matrix

@@ -1,7 +1,5 @@
 """The interface through which a scan gets its requests, whether they come from URLs, flows or an OpenAPI document."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol

@@ -5,8 +5,6 @@ the fixed order of `TRIM_STEPS`, and the summary names the dropped details. The 
 always kept.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple

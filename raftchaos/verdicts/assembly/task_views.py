@@ -6,8 +6,6 @@ limit. Its field `omitted_details` lists the details that were dropped to meet t
 `omittedFields`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 from msgspec.structs import asdict, replace

@@ -3,8 +3,6 @@
 A fault with a pulse waits for an initial delay, and then alternates between being active and *dormant*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raftchaos.common.schema.fault_type import Pulse

@@ -5,8 +5,6 @@ long after a short fault has ended. So a fault window is judged only once a chec
 nor pending, at least the alerts' delay after the window's end.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -7,8 +7,6 @@ bisects the range between the strongest stage that the service survived and the 
 two are adjacent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -19,8 +19,6 @@ Each leader creates a new evaluator for its term. The nodes then send all their 
 the same conclusions as the old one. All times are in milliseconds on the clock that timestamps the replicated log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 

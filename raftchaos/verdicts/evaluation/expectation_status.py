@@ -1,7 +1,5 @@
 """The answer to the question whether a service meets an expectation now."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raftchaos.experiments.reasons.observations import Observation

@@ -17,8 +17,6 @@ The expectation is met only if both return None. The statistics come from
 `raftchaos.verdicts.evaluation.window_stats`, and the tests from `raftchaos.verdicts.evaluation.sequential_test`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import ceil
 from typing import Final

@@ -7,8 +7,6 @@ A task lists its probes in `steady_state`. A probe's summary has two sets of cou
 of requests, `failed` is the number of requests that failed or were too slow, and `outage_ms` is the longest outage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

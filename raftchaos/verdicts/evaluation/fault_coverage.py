@@ -3,8 +3,6 @@
 If a service survived only a part of a fault, that does not show that it would survive all of it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ A part of those faults may have acted, and it is unknown which or how long. The 
 nor fail. It may only be repeated if nothing happened, because a second attempt that passes would hide what did.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@
 Times are in milliseconds.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from typing import Final, Literal, NamedTuple

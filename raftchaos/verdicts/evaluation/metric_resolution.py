@@ -3,8 +3,6 @@
 `raftchaos.probes.results.metric_timing` defines the terms. Times are in milliseconds.
 """
 
-from __future__ import annotations
-
 from math import ceil
 from typing import Final
 

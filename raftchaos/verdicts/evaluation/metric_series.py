@@ -6,8 +6,6 @@ therefore keeps only new observations, dates them by their samples, and decides 
 module assigns those observations to the fault windows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

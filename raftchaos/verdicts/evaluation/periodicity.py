@@ -4,8 +4,6 @@ A short healthy period before the faults cannot rule out periodic outages, becau
 the outages continue at the same intervals after the last fault, however, the faults did not cause them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import groupby, pairwise
 from typing import Final, NamedTuple

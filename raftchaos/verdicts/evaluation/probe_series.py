@@ -10,8 +10,6 @@ Measurements are grouped by *vantage point*: the name of the node if several nod
 otherwise None.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -15,8 +15,6 @@ The result can only keep a task from passing. A breach remains a breach, because
 service down.
 """
 
-from __future__ import annotations
-
 import copy
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ A service has recovered if all probes are healthy again within `recoveryTimeoutS
 A run of a one-shot fault lasts until the target is serving again, or until the run times out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ A switch closes connections, so the same rule applies as after a fault: errors d
 recover within `recoveryTimeoutSeconds`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Percentiles of a probe's response times before, during and after an experiment's faults."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -5,8 +5,6 @@ individually. A higher rate means that clients retry. A pause without any reques
 opened.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import dropwhile
 from math import ceil

@@ -6,8 +6,6 @@ A peer holds tens of thousands of samples. They cannot form reference cycles, so
 collector (`gc=False`), which stops all threads while it runs.
 """
 
-from __future__ import annotations
-
 from typing import Self
 
 import msgspec

@@ -13,8 +13,6 @@ The capital is divided among several betting strategies, called *bettors*, and a
 *block* is a group of consecutive seconds. `SequentialBreachTest` describes the strategies.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import accumulate
 from math import exp, lgamma, log, log1p

@@ -4,8 +4,6 @@ A `TaskMonitor` passes each sample to the probe series and assertions that use i
 series in one fault window. `raftchaos.verdicts.evaluation.evaluator` defines the terms, and draws the conclusions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple

@@ -10,8 +10,6 @@ The module has three parts:
   is impossible, because a sample says only how many requests are pending, and how old the oldest one is.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from statistics import median_low

@@ -4,8 +4,6 @@ Such a fault, like a failover, is one that a sound service gets away from while 
 the revert counts, because the revert closes the old connections and so repairs a service that has kept them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ The status says whether the experiment was carried out. The verdict says what th
 *observed* if nothing was checked, and otherwise *inconclusive*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

@@ -21,8 +21,6 @@ The *healthy streak* is the latest sequence of measurements that is consistent w
 few bad requests.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from math import sqrt

@@ -11,8 +11,6 @@ All times are in milliseconds on the clock of the replicated log. `MAX_INT64`, t
 end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from enum import StrEnum, auto
 from typing import Final, NamedTuple

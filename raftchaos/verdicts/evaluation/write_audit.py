@@ -9,8 +9,6 @@ log before the first fault. If a node or its process dies and takes a write log 
 unknown. The second condition detects such a loss even if the current leader never received a report about that log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 

@@ -16,13 +16,10 @@ Both use these modules:
 `raftchaos.dependency_table` does the same for several tasks.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from raftchaos.verdicts.report.junit import MissingReport
-    from raftchaos.verdicts.results.report import TaskReport
+lazy from raftchaos.reports.writers import render_format
+lazy from raftchaos.verdicts.report.document import experiment_document
+lazy from raftchaos.verdicts.report.junit import MissingReport, experiment_suite
+lazy from raftchaos.verdicts.results.report import TaskReport
 
 
 def render_reports(*reports: TaskReport | MissingReport, form: str) -> str:
@@ -30,10 +27,6 @@ def render_reports(*reports: TaskReport | MissingReport, form: str) -> str:
 
     Only `junit` accepts more than one report, or a `MissingReport`.
     """
-    # Commands that only use the wording of this package must not wait for these imports.
-    from raftchaos.reports.writers import render_format
-    from raftchaos.verdicts.report.document import experiment_document
-    from raftchaos.verdicts.report.junit import MissingReport, experiment_suite
 
     def only_report() -> TaskReport:
         (report,) = reports

@@ -3,8 +3,6 @@
 How to fix the service is the subject of `raftchaos.reports.fixes`.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from raftchaos.cluster.state.run_reasons import FIRST_ATTEMPT_LATE

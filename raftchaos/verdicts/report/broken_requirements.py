@@ -3,8 +3,6 @@
 Probes also run in phases in which they may fail, and a verdict also names probes that held. Neither calls for advice.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from raftchaos.experiments.reasons.execution import (

@@ -10,8 +10,6 @@ the curves use SVG scaling, because scaling would distort text.
 response.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

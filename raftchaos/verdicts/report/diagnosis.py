@@ -6,8 +6,6 @@ each needs another fix. Evidence that fits no rule yields no diagnosis, and neit
 allows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 The first sentence of a diagnosis states only what was measured. Likely causes belong in the advice.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import assert_never
 

@@ -1,7 +1,5 @@
 """The content of a task's report for people, from which HTML and Markdown are written."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

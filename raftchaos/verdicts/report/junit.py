@@ -7,8 +7,6 @@ A test case is a failure if it failed, an error if it was inconclusive, and skip
 An experiment without a report gets a suite too, so that a CI page never shows only the experiments that ran.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from raftchaos.cluster.state.unconfirmed import left_behind

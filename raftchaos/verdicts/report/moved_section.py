@@ -1,7 +1,5 @@
 """The section of a report that lists the moved metrics, each with a sparkline."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

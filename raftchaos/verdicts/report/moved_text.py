@@ -1,7 +1,5 @@
 """The wording of the metrics that moved during a task's faults, for all formats of the report and for the console."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from typing import Final

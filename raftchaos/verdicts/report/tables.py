@@ -5,8 +5,6 @@ second shows the calls through the other proxies, which normally go from the ser
 row for each phase: before, under and after the faults.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The phrases and the rows of tables that all formats of a task's report share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -24,6 +22,7 @@ from raftchaos.reports.text import (
 from raftchaos.verdicts.results.report import ReportedProbe, TaskPeriod, TaskReport
 from raftchaos.verdicts.results.tasks import AssertionOutcome, FaultView, RunView, StepView
 from raftchaos.verdicts.wording.unconfirmed_text import describe_faults
+lazy from raftchaos.faults.spec.registry import FAULTS
 
 VERDICT_BY_ASSERTION_RESULT: Final = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
 PHASE_LABELS: Final[dict[TaskPeriod, str]] = {"before": "before", "faults": "under faults", "after": "afterwards"}
@@ -205,8 +204,6 @@ def format_fault(fault: FaultView) -> str:
     A parameter that has its default value is omitted, unless that default is a number other than 0 or 1. Such a number
     (a latency, for example) indicates the strength of the fault, and is therefore always shown.
     """
-    from raftchaos.faults.spec.registry import FAULTS  # Imported late, since few callers need it.
-
     fields = document_fields(FAULTS[fault.type].parameters) if fault.type in FAULTS else ()
     defaults = {field.key: field.default for field in fields}
     strength_names = {

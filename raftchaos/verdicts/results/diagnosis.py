@@ -4,8 +4,6 @@
 them. A dependency is identified by the name of its proxy.
 """
 
-from __future__ import annotations
-
 from raftchaos.common.schema.api_body import ApiObject
 from raftchaos.measurements.call_units import CallUnit
 from raftchaos.measurements.probe_failures import ProbeFailure

@@ -4,8 +4,6 @@
 removes the secret values from all other fields.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

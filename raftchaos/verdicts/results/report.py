@@ -4,8 +4,6 @@ Time series in a report have one value for each interval of `intervalMs` millise
 given for each *phase* of the task: before, during and after the faults. In type names, "period" is a synonym for phase.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final, Literal
 

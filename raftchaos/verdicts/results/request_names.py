@@ -3,8 +3,6 @@
 A name never includes the credentials or the query of a URL, because both may be secret.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """The API's requests and responses for tasks: validating, previewing, submitting and inspecting them."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, field

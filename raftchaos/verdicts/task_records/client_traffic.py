@@ -11,8 +11,6 @@ for three periods: before the first fault, while a fault is active, and after th
 such as a pause, belongs to none.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence

@@ -11,8 +11,6 @@ each of three periods: before, during and after the faults. It has such totals f
 `raftchaos.verdicts.task_records.client_traffic`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Final, Self

@@ -1,7 +1,5 @@
 """The sentences in events. The state machine emits reasons as data, and logs and event streams show them as text."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftchaos.common.events import Event

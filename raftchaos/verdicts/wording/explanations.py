@@ -7,8 +7,6 @@ When a run ends early, it records the cause as a keyword, such as `nodeFailed`. 
 keyword into plain words.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.cluster.state.run_reasons import REDIRECT_ENDED

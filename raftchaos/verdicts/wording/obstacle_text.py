@@ -1,7 +1,5 @@
 """The sentences that say why a planned run has to wait."""
 
-from __future__ import annotations
-
 from typing import assert_never
 
 from raftchaos.cluster.state import obstacles

@@ -5,8 +5,6 @@ peer calls these functions to log the cluster's events, so they must not raise f
 Wherever a function has the parameter `plain`, it means the same as in `describe`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable

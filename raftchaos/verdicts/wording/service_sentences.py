@@ -1,7 +1,5 @@
 """The wording of a `ServiceFinding`: a clause that states what was seen, and the advice for its cause."""
 
-from __future__ import annotations
-
 from typing import Final, assert_never
 
 from raftchaos.experiments.probe_summaries import RequestCounts

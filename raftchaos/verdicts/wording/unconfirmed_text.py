@@ -1,7 +1,5 @@
 """The sentences about the faults that may still be active."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

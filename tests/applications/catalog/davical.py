@@ -1,7 +1,5 @@
 """DAViCal, a calendar server in PHP, as Debian packages it. It runs in Apache with mod_php."""
 
-from __future__ import annotations
-
 import functools
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """django-wiki with the plugins of its installation guide. As by Django's default, a request has no transaction."""
 
-from __future__ import annotations
-
 import functools
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """dj-stripe, which copies Stripe's objects into a Django database, before and after the fix of a race."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 

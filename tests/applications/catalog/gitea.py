@@ -1,7 +1,5 @@
 """Gitea, a Git hosting service in Go. It keeps its sessions, cache and queues in Redis, and logs in with a form."""
 
-from __future__ import annotations
-
 import getpass
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """I Hate Money, a manager of shared budgets on Flask. It runs on MySQL, and for its flow on PostgreSQL."""
 
-from __future__ import annotations
-
 import base64
 import functools
 

@@ -1,7 +1,5 @@
 """Indico, which manages conferences, on Flask and SQLAlchemy. One command starts its web server and Celery worker."""
 
-from __future__ import annotations
-
 import functools
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Kinto, a store for JSON documents on Pyramid. It keeps records and their permissions in PostgreSQL."""
 
-from __future__ import annotations
-
 import functools
 import textwrap
 

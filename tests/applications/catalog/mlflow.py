@@ -1,7 +1,5 @@
 """MLflow, a tracking server for machine learning in Python. It keeps metadata in PostgreSQL and artifacts in S3."""
 
-from __future__ import annotations
-
 import functools
 
 from tests.applications import faults

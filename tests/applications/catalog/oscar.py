@@ -1,7 +1,5 @@
 """django-oscar, a shop on Django, with one transaction for each request, as its documentation recommends."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 

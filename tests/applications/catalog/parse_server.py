@@ -1,7 +1,5 @@
 """Parse Server, a backend for mobile apps on Node.js. It keeps objects in PostgreSQL, and caches sessions in Redis."""
 
-from __future__ import annotations
-
 import functools
 import json
 

@@ -1,7 +1,5 @@
 """pretix, a ticket shop on Django. One command starts its web server and, if it has Redis, its Celery worker."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import shlex

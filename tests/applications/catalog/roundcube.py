@@ -1,7 +1,5 @@
 """Roundcube, a webmail client in PHP, as Debian packages it. PHP's own server stands in for PHP-FPM."""
 
-from __future__ import annotations
-
 import functools
 
 from tests.applications.application import Deployment, FlowApplication, KnownWeakness

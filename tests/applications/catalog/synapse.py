@@ -1,7 +1,5 @@
 """Synapse, a Matrix chat server in Python and Rust. It answers many requests from caches, and logs in for a token."""
 
-from __future__ import annotations
-
 import functools
 import json
 

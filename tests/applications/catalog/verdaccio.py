@@ -1,7 +1,5 @@
 """Verdaccio, a private npm registry on Node.js. It keeps its packages in S3, and streams them to its clients."""
 
-from __future__ import annotations
-
 import base64
 import functools
 import json

@@ -1,7 +1,5 @@
 """Wagtail, a content management system on Django. Without Redis, it redirects editors to the login page."""
 
-from __future__ import annotations
-
 import functools
 
 from tests.applications import faults

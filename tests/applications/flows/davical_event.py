@@ -1,7 +1,5 @@
 """Make two calendars in DAViCal. Add an event to one, change it, move it to the other, synchronize, and delete it."""
 
-from __future__ import annotations
-
 import base64
 import uuid
 

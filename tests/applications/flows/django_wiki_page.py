@@ -1,7 +1,5 @@
 """Create a page in django-wiki, edit it, attach a file to it, rename it, and read it."""
 
-from __future__ import annotations
-
 import uuid
 
 from tests.applications.client import Client

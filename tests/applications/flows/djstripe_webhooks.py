@@ -1,7 +1,5 @@
 """Deliver the signed webhooks with which Stripe reports that a product was created, updated and deleted."""
 
-from __future__ import annotations
-
 import hmac
 import json
 import time

@@ -1,7 +1,5 @@
 """Open an issue in Gitea, book time on it and close it. Then star its repository, and remove the star."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.applications.client import USER, Client

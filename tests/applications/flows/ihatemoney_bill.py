@@ -1,7 +1,5 @@
 """Create a project with two members in I Hate Money, and add, change and delete a bill."""
 
-from __future__ import annotations
-
 import base64
 import uuid
 

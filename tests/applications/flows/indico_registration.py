@@ -1,7 +1,5 @@
 """Register for a conference in Indico, and correct a detail. Its organizer approves, books the fee, and checks in."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from pathlib import Path

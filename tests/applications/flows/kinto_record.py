@@ -1,7 +1,5 @@
 """Create a collection in Kinto, and write a record with conditional requests."""
 
-from __future__ import annotations
-
 import base64
 import uuid
 

@@ -1,7 +1,5 @@
 """Buy a product from django-oscar as a guest."""
 
-from __future__ import annotations
-
 import uuid
 
 from tests.applications.client import Client, Response

@@ -1,7 +1,5 @@
 """Create a customer's account in django-oscar."""
 
-from __future__ import annotations
-
 import uuid
 
 from tests.applications.client import PASSWORD, Client

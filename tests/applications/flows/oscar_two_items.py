@@ -1,7 +1,5 @@
 """Put a product into a basket of django-oscar twice, which changes a quantity, and buy it as a guest."""
 
-from __future__ import annotations
-
 from tests.applications.client import Client
 from tests.applications.flows.oscar_checkout import add_to_basket, place_order
 from tests.applications.flows.steps import run

@@ -1,7 +1,5 @@
 """Cancel a paid order through the API of pretix. Then issue a gift card with an idempotency key, and spend it."""
 
-from __future__ import annotations
-
 import uuid
 
 from tests.applications.client import Client

@@ -1,7 +1,5 @@
 """Create an order through the API of pretix, and confirm its payment."""
 
-from __future__ import annotations
-
 from tests.applications.client import Client
 from tests.applications.flows.pretix_payment import create_order
 from tests.applications.flows.steps import expect_text, run

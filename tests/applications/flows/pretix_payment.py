@@ -1,7 +1,5 @@
 """Create an order through the API of pretix, and mark it as paid, which makes the worker send a mail."""
 
-from __future__ import annotations
-
 import uuid
 
 from tests.applications.client import PASSWORD, Client

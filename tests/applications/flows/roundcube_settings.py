@@ -1,7 +1,5 @@
 """Log in to Roundcube, and save the settings."""
 
-from __future__ import annotations
-
 import random
 
 from tests.applications.client import PASSWORD, USER, Client

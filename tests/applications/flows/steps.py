@@ -1,7 +1,5 @@
 """What all flows share: their client, and the checks of a response."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Send a message to a room of Synapse and react to it. Then store a filter, and give the room an alias."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A pytest plugin that saves the entries which each state machine of a test applies. `logs` runs it."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path

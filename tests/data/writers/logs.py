@@ -5,8 +5,6 @@ an event, or a way in which a task or a suite run ends. The choice is a greedy w
 `tests/unit/peer/test_earlier_logs.py` applies the chosen logs.
 """
 
-from __future__ import annotations
-
 import lzma
 import subprocess
 import sys

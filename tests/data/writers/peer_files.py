@@ -4,8 +4,6 @@
 `cluster.backup` is the output of `raftchaos backup`, and `expected.json` holds what the peer's API has reported.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -4,8 +4,6 @@
 and deleted a third. `accepted.yaml` is a scan's file of accepted findings. `expected.json` says what both hold.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

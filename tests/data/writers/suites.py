@@ -4,8 +4,6 @@ Tests start peers on this data at any later date. So no schedule is ever due, an
 no port. No suite that runs has `known`, because the peer would then store the services of the machine that it runs on.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any, Final
 

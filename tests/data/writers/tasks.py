@@ -1,7 +1,5 @@
 """The scenario that the data of every release has: tasks that have ended in different ways, and an unfinished one."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until

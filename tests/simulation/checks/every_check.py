@@ -1,8 +1,6 @@
 """The invariants that hold at every instant of a simulation, regardless of what drives it."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftchaos.raft.replicated_log import CommittedEntry
 from tests.simulation.checks.fault_check import FaultCheck
@@ -15,12 +13,10 @@ from tests.simulation.checks.pace_check import PaceCheck
 from tests.simulation.checks.state_check import StateCheck
 from tests.simulation.checks.suite_check import SuiteCheck
 from tests.simulation.checks.verdict_check import VerdictCheck
-
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.effects import Effect
-    from tests.simulation.machine import Machine
-    from tests.simulation.peer import PeerProcess
+lazy from tests.simulation.cluster import Cluster
+lazy from tests.simulation.effects import Effect
+lazy from tests.simulation.machine import Machine
+lazy from tests.simulation.peer import PeerProcess
 
 
 class Checks:

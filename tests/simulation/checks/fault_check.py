@@ -3,22 +3,17 @@
 The checks use the machines' actual effects rather than the product's own records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from raftchaos.cluster.state.progress import slot_of
 from raftchaos.common import limits
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.statuses import CoordinationMode
 from raftchaos.node.agent.run_status import LocalRunPhase
-
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.effects import Effect
-    from tests.simulation.machine import Machine
-    from tests.simulation.peer import PeerProcess
+lazy from tests.simulation.cluster import Cluster
+lazy from tests.simulation.effects import Effect
+lazy from tests.simulation.machine import Machine
+lazy from tests.simulation.peer import PeerProcess
 
 STARTED = (RunStatus.GRANTED, RunStatus.ACTIVE)
 SLACK_SECONDS = 0.1  # Seconds of tolerance for the interval between two checks and for a message in flight.

@@ -3,19 +3,13 @@
 No fault may start until the halt is lifted, and none may remain once the nodes are said to have confirmed it.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from raftchaos.common import limits
 from raftchaos.raft.replicated_log import CommittedEntry
 from tests.simulation.checks.fault_check import SLACK_SECONDS, is_overdue
-
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.effects import Effect
-    from tests.simulation.machine import Machine
-    from tests.simulation.peer import PeerProcess
+lazy from tests.simulation.cluster import Cluster
+lazy from tests.simulation.effects import Effect
+lazy from tests.simulation.machine import Machine
+lazy from tests.simulation.peer import PeerProcess
 
 MAX_REACTION_SECONDS = 1.0
 

@@ -7,16 +7,11 @@ response carries a version older than one that was returned before its request w
 one.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from raftchaos.cluster.state.task_summary import decode_summary
-
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.peer import PeerProcess
+lazy from tests.simulation.cluster import Cluster
+lazy from tests.simulation.peer import PeerProcess
 
 
 @dataclass

@@ -3,16 +3,12 @@
 A power cut ends a simulated fault, but the cluster cannot know that until the same data directory is in use again.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
-
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.effects import Effect
-    from tests.simulation.machine import Machine
+lazy from tests.simulation.cluster import Cluster
+lazy from tests.simulation.effects import Effect
+lazy from tests.simulation.machine import Machine
 
 
 class _Injection(NamedTuple):

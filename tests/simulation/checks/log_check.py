@@ -4,18 +4,13 @@ A committed entry is on the disks of a majority of the voters, never changes, an
 has at most one leader, and observers neither lead nor count. A restart forgets nothing that was synced.
 """
 
-from __future__ import annotations
-
 import zlib
-from typing import TYPE_CHECKING
 
 from raftchaos.raft.protocol.state import RaftState
 from raftchaos.raft.pysyncobj_adapter import Role
 from raftchaos.raft.storage.journal import MemoryJournal
-
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.peer import PeerProcess
+lazy from tests.simulation.cluster import Cluster
+lazy from tests.simulation.peer import PeerProcess
 
 
 class LogCheck:

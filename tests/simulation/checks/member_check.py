@@ -9,11 +9,9 @@ A leader cannot know what has happened a moment ago. A member therefore counts a
 so for `_NOTICE_SECONDS`, and a change is a violation only if it is wrong whatever the condition of the others is.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from raftchaos.cluster.state.autopilot import ChangeReason
 from raftchaos.cluster.state.cluster_state import ClusterState
@@ -21,11 +19,9 @@ from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.raft.entries import Configuration
 from raftchaos.raft.replicated_log import CommittedEntry
-
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.machine import Machine
-    from tests.simulation.peer import PeerProcess
+lazy from tests.simulation.cluster import Cluster
+lazy from tests.simulation.machine import Machine
+lazy from tests.simulation.peer import PeerProcess
 
 _NOTICE_SECONDS: Final = 2.0
 """The time within which a leader must notice a change of a member's condition. It decides on a poll of a second ago."""

@@ -1,13 +1,9 @@
 """Check that the voters rest only while no lease and no task depends on a quick failover."""
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.peer import PeerProcess
+lazy from tests.simulation.cluster import Cluster
+lazy from tests.simulation.peer import PeerProcess
 
 
 class PaceCheck:

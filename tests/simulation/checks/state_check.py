@@ -4,9 +4,7 @@ The state is valid (G5 and G7 in the registry) and equal on all peers (G8). No r
 schedule fires twice for the same instant, and a stored verdict is that of the state in which it is stored.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.dedup import WORDING_KEYS
@@ -20,10 +18,8 @@ from raftchaos.raft.replicated_log import CommittedEntry
 from raftchaos.verdicts.wording.obstacle_text import run_reason_text
 from raftchaos.verdicts.wording.sentences import describe, describe_explanation
 from tests.support.core.state_machine_driver import finish_command
-
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
-    from tests.simulation.peer import PeerProcess
+lazy from tests.simulation.cluster import Cluster
+lazy from tests.simulation.peer import PeerProcess
 
 HASH_EVERY = 7
 UNTRACED_FIELDS = (

@@ -4,10 +4,8 @@ A cell gets a second task only if its first could not tell. The tasks of suite r
 a halt or a cancellation, outside its window, or without its lease. No service is restarted without the consent.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import SuiteRun
@@ -18,9 +16,7 @@ from raftchaos.common.errors import RaftchaosError
 from raftchaos.experiments.suites import SUITE_LEASE_SECONDS
 from raftchaos.raft.replicated_log import CommittedEntry
 from tests.simulation.suites import RESTART, simulated_cell
-
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
+lazy from tests.simulation.cluster import Cluster
 
 
 class SuiteCheck:

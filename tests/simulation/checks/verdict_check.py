@@ -3,19 +3,13 @@
 No task passes if the service was unhealthy for long, and none is aborted if it was healthy.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.common import limits
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
 from raftchaos.verdicts.wording.sentences import describe_explanation
 from tests.simulation.service import PROBE, PROBE_INTERVAL_SECONDS
-
-if TYPE_CHECKING:
-    from tests.simulation.cluster import Cluster
+lazy from tests.simulation.cluster import Cluster
 
 MAX_UNPROBED_SECONDS = 2 * limits.NODE_FAILURE_TIMEOUT + 5.0
 """The longest time without probing: two nodes are lost in a row, and then there is no leader."""

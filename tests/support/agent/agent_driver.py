@@ -1,7 +1,5 @@
 """Runs agents in one process, with the real state machine and executor over a fake log and data plane."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable

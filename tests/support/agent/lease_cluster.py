@@ -1,7 +1,5 @@
 """A cluster for tests of leases: the real state machine and lease components over an in-memory log."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

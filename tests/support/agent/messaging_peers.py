@@ -1,7 +1,5 @@
 """Peers on the in-memory log, for tests of the components that exchange messages."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable

@@ -1,7 +1,5 @@
 """Arrival times of requests that are cheap to record."""
 
-from __future__ import annotations
-
 import numpy as np
 from numpy.typing import NDArray
 

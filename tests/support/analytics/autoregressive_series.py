@@ -1,7 +1,5 @@
 """Generates autocorrelated noise with a first-order autoregressive process, AR(1)."""
 
-from __future__ import annotations
-
 from itertools import accumulate
 
 import numpy as np

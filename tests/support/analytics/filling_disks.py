@@ -1,7 +1,5 @@
 """Two disks for a real Prometheus, of which one will reach its limit in three days."""
 
-from __future__ import annotations
-
 import random
 import time
 

@@ -1,7 +1,5 @@
 """Helpers for the tests that collect objectives from a real Prometheus."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess

@@ -1,7 +1,5 @@
 """Objectives whose series are functions of time, and which are analyzed in the test's process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A generated service whose traffic takes the path of live traffic, from the counters of its proxies to anomalies."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Fits some of the metrics of a recording, since fitting all of them takes time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from raftchaos import AdvancedAnalyticsEngine

@@ -1,7 +1,5 @@
 """Helpers for the tests that discover resources in a real Prometheus, and use them up."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

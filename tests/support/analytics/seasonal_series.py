@@ -1,7 +1,5 @@
 """Generates time series with a seasonal pattern."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from raftchaos.analytics.series import Floats, Series

@@ -1,7 +1,5 @@
 """A host whose readings pass through the real supervisor and the real analyst, in one process and in simulated time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Generated traffic with a known rate, latency and error ratio, for recordings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from statistics import NormalDist

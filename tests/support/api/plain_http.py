@@ -1,7 +1,5 @@
 """Helpers for calling the API over unencrypted HTTP."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A fake peer behind the real TLS and authentication, for tests of access control."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Builds tasks, steps and runs as the API returns them. Keyword arguments use the API's field names."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

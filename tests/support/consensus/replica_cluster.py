@@ -1,7 +1,5 @@
 """A small state machine, and clusters of real or in-memory replicas that share one event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -4,8 +4,6 @@ A test either feeds one peer by hand with `VirtualPeer.receive`, or lets a whole
 when they ask for it, as in production, and Raft's safety properties are checked after every tick.
 """
 
-from __future__ import annotations
-
 import contextlib
 import heapq
 import itertools

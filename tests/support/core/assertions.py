@@ -1,7 +1,5 @@
 """Assertions and setup that the tests of several commands share."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.common.errors import error_classes_by_code

@@ -8,8 +8,6 @@ The simulation checks two invariants. `NodeFailed` is not committed before the n
 revert has passed. A lease is not renewed while its node is recorded as failed.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections.abc import Callable

@@ -4,14 +4,14 @@ Run this module in a new interpreter, with a pickled list of log entries as its 
 and then the message of each refusal.
 """
 
-from __future__ import annotations
-
 import ast
 import pickle
 import re
 import sys
 from importlib.machinery import SourceFileLoader
 from types import CodeType
+
+lazy from raftchaos.cluster.state_machine.machine import ReplicatedState
 
 MARK = "(reworded)"
 IDENTIFIER_MODULES = (
@@ -46,8 +46,6 @@ def _refuse_catalog_modules(event: str, arguments: tuple[object, ...]) -> None:
 def main() -> None:
     """Apply the entries from the standard input."""
     SourceFileLoader.get_code = _get_reworded_code
-    from raftchaos.cluster.state_machine.machine import ReplicatedState
-
     sys.addaudithook(_refuse_catalog_modules)
     machine = ReplicatedState()
     results = [machine.apply(entry) for entry in pickle.load(sys.stdin.buffer)]

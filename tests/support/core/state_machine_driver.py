@@ -3,8 +3,6 @@
 Every change goes through `ReplicatedState.apply` as an encoded command, and the invariants are checked after each one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """The real suite runner on the real state machine, with simulated nodes and scripted results of cells."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from types import SimpleNamespace

@@ -5,8 +5,6 @@ Each rule takes a dashboard's JSON and yields one sentence per violation. The ru
 because these dashboards may only use PromQL.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any, Final

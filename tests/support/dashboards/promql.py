@@ -1,7 +1,5 @@
 """Parses and inspects the PromQL expressions of dashboards."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

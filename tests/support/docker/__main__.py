@@ -3,8 +3,6 @@
 The engine and the command share new namespaces, which no packet leaves, and nothing of them remains afterwards.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Images made of this machine's programs. Running this module makes stand-ins for two official images."""
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """Pauses the copy of the service `shop` as a scan does, prints the ID of that container, and then freezes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """A Compose project in a temporary folder, and the commands that a user runs there."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

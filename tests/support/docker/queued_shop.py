@@ -3,8 +3,6 @@
 Unless `REPAIRED` is set, the worker forgets an order that it could not store.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """A service for a container, which evaluates the Python expressions that a test posts to it."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A project with `scripted_service` as the service `shop`, and Redis as `cache`."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import urllib.request

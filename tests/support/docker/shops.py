@@ -1,7 +1,5 @@
 """The sample shops and their servers as Compose services. The servers' ports are published for a shop on the host."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.common.subprocesses.ports import free_port

@@ -4,8 +4,6 @@ To build it in, move this module to `raftchaos/scan/procedures/kinds`, and its n
 `ProcedureName`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from enum import Enum

@@ -1,7 +1,5 @@
 """An analyst that runs in the test's process instead of a child process."""
 
-from __future__ import annotations
-
 import select
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A clock that only advances when a test sets it."""
 
-from __future__ import annotations
-
 
 class FakeClock:
     """A clock whose wall time and boot time are both `now`."""

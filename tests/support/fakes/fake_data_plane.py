@@ -1,7 +1,5 @@
 """An in-memory data plane that keeps the contract of the real one without a process or sockets."""
 
-from __future__ import annotations
-
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.system.clock import Clock
 from raftchaos.proxy.control.interface import HasFileno

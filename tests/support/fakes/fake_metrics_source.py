@@ -1,7 +1,5 @@
 """A fake peer from which metrics are collected. Its state is built with real commands."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 

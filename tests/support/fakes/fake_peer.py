@@ -1,7 +1,5 @@
 """A fake peer for tests of the API: the real state machine over an in-memory log, with injectable errors."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass

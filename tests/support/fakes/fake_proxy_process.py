@@ -1,7 +1,5 @@
 """A fake proxy process that runs in a thread and speaks the real control protocol on a Unix socket."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct

@@ -6,8 +6,6 @@ locally, and nothing succeeds without a quorum. Peers can be killed and partitio
 are never lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """Drives a fault executor with a fake clock, and with a fake reaper and data plane that can fail."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reverts a fault in a proxy process as the reaper does, which bypasses the process's supervisor."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raftchaos.faults.journal.plan import StepOutcome, UndoPass

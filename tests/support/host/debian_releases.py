@@ -1,7 +1,5 @@
 """Programs of other releases of Debian, unpacked from the archive that this machine uses."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

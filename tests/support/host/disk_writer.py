@@ -1,7 +1,5 @@
 """A process that writes to a disk on request and reports how long the write took."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

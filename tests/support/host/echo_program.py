@@ -6,8 +6,6 @@ for the end of its connection, which it prints as a failure. `pin HOST PORT` is 
 again only after a timeout.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

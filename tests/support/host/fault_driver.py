@@ -1,7 +1,5 @@
 """Inject one fault into this machine as the executor does, and revert it as the main process or the reaper does."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Programs of an ordinary user that have the name of a service, and a cluster whose nodes have environments."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import secrets

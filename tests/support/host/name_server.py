@@ -3,8 +3,6 @@
 Usage: name_server.py LISTEN_ADDRESS ADDRESS TTL_SECONDS
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Copies of the echo program that run on a simulated host under the names of services."""
 
-from __future__ import annotations
-
 import math
 import secrets
 import sys

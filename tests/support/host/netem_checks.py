@@ -3,8 +3,6 @@
 They cover delay, jitter, duplication, reordering, corruption, and the combination of two faults.
 """
 
-from __future__ import annotations
-
 import asyncio
 import statistics
 from pathlib import Path

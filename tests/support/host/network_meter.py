@@ -7,8 +7,6 @@ the name of a function in `COMMANDS`.
 after that. On port 53 it answers every DNS query with 192.0.2.53. All other commands are clients.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """Two network namespaces that are joined by a veth pair, and measurements inside them."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

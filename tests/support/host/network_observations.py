@@ -1,7 +1,5 @@
 """Asynchronous measurements of the link between two network namespaces."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

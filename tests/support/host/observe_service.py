@@ -1,7 +1,5 @@
 """Watch SERVICE and its DEPENDENCY on this host as a peer does, and print each result as a line of JSON."""
 
-from __future__ import annotations
-
 import signal
 import sys
 

@@ -1,7 +1,5 @@
 """Hosts with real systemd and its journal on one network, on which a test installs the .deb or the .rpm."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

@@ -8,8 +8,6 @@
 nginx is `shop.example`. It tries the other instance after an error, and so hides a broken one from its clients.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

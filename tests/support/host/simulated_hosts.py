@@ -4,8 +4,6 @@ Each host has its own name, network, processes and /run. Its changes to /etc, /o
 repository go to an overlay. The namespaces have no names, so they end with the shells.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import subprocess

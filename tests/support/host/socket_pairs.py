@@ -1,7 +1,5 @@
 """TCP connections between two network namespaces, of which the test holds both ends."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import select
@@ -9,13 +7,11 @@ import socket
 import struct
 from collections.abc import Callable
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from raftchaos.faults.netstack import netns
 from raftchaos.faults.netstack.sock_diag import Connection, Endpoint
 from tests.support.host.network_namespaces import TwoHosts
-
-T = TypeVar("T")
 
 SERVER_PORT: Final = 6000
 _TIMEOUT_SECONDS: Final = 10
@@ -63,7 +59,7 @@ class SocketPairs:
         server.settimeout(_TIMEOUT_SECONDS)
         return SocketPair(client, self._sockets.enter_context(server))
 
-    def call_at_client(self, function: Callable[[], T]) -> T:
+    def call_at_client[T](self, function: Callable[[], T]) -> T:
         """Call a function in the clients' namespace."""
         return netns.call_in(netns.named_namespace(self._hosts.here), function)
 

@@ -1,7 +1,5 @@
 """Find and inspect the stressor processes of a resource fault."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The host has one processor, 2 GiB of memory, and a small ext4 volume at /srv, so
 second network namespace stands for the other machines. systemd sees only the units that a test installs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Child processes that serve as the targets of process faults."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 shop PORT CACHE_HOST CACHE_PORT | cache PORT | browse URL
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import socketserver

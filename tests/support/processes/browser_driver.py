@@ -1,7 +1,5 @@
 """Drive a headless Chromium like a user would, through the Chrome DevTools Protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

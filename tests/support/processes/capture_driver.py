@@ -1,7 +1,5 @@
 """The other end of `connecting_program`, and servers for it to connect to."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Run real peers as processes on loopback, and drive them through their API and with signals."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -3,8 +3,6 @@
 Each line of input is a JSON list: the name of a function below and its arguments. Each line of output is the result.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

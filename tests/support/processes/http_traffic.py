@@ -1,7 +1,5 @@
 """An HTTP upstream that records when requests arrive, and clients that measure how long they take."""
 
-from __future__ import annotations
-
 import http.client
 import itertools
 import threading

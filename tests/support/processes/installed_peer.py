@@ -1,7 +1,5 @@
 """A peer that runs from an installed wheel, so that a test can upgrade it as a user would."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Clients that keep one connection and never reconnect, so that a closed connection cannot go unnoticed."""
 
-from __future__ import annotations
-
 import http.client
 import socket
 import threading

@@ -3,8 +3,6 @@
 After each failure, the host must return to the state that it had before the faults.
 """
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from typing import Any

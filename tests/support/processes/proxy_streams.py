@@ -1,7 +1,5 @@
 """Inject faults into streams through a real proxy, and measure the effects."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,7 +1,5 @@
 """A shell into which a test types the commands of a tutorial or a guide."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

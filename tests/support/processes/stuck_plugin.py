@@ -1,7 +1,5 @@
 """A fault whose effect can be seen from outside, and whose revert can be made to fail."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

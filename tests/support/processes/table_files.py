@@ -1,7 +1,5 @@
 """The files of a table whose cells inject errors at the proxy of a `Shop`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A real peer that serves toxiproxy's API, an echo server as its upstream, and client-side measurements."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import socketserver

@@ -4,8 +4,6 @@ The guest sends messages as marked JSON lines on its standard output. SIGKILL ac
 kernel has not written to disk existed only in the guest's memory, and is lost.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

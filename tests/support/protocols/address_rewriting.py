@@ -1,7 +1,5 @@
 """Helpers for tests of the proxies that rewrite the addresses of clustered servers."""
 
-from __future__ import annotations
-
 from raftchaos.proxy.protocols.address_rewrite import HostPort
 
 

@@ -1,7 +1,5 @@
 """AMQP 0-9-1 frames for tests."""
 
-from __future__ import annotations
-
 from pamqp import frame
 from pamqp.body import ContentBody
 from pamqp.commands import Basic, Channel, Confirm, Connection

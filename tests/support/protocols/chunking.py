@@ -1,7 +1,5 @@
 """Splitting of a byte stream at random positions, as TCP may deliver it."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A gRPC client and server that exchange bytes through a proxy engine, without sockets."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from typing import Any

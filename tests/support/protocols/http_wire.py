@@ -1,7 +1,5 @@
 """Builds, splits, exchanges and strictly parses HTTP/1.1 messages as bytes."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Encodes and decodes Kafka messages with an independent library that uses Kafka's own schemas."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterable, Iterator
 from typing import Any

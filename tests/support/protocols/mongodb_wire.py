@@ -1,7 +1,5 @@
 """Builds and reads MongoDB messages without the proxy's codec."""
 
-from __future__ import annotations
-
 import struct
 import zlib
 from typing import Any

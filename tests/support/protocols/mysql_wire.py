@@ -1,7 +1,5 @@
 """Packets of MySQL's client/server protocol."""
 
-from __future__ import annotations
-
 from tests.support.proxy.engine_driver import EngineDriver, fault
 
 MYSQL_GREETING = b"\x0a10.11.19-MariaDB\0" + bytes(13) + b"\xff\xff" + bytes(3) + b"\xff\xff" + bytes(20)

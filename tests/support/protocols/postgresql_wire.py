@@ -1,7 +1,5 @@
 """Messages of PostgreSQL's frontend/backend protocol, and a fake server that speaks it."""
 
-from __future__ import annotations
-
 STARTUP_MESSAGE = (19).to_bytes(4, "big") + b"\0\3\0\0user\0shop\0\0"
 READY_FOR_QUERY = b"Z\0\0\0\5I"
 

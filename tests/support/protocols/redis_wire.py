@@ -1,7 +1,5 @@
 """Commands and replies of Redis' protocol (RESP), and a fake server that speaks it."""
 
-from __future__ import annotations
-
 COMMAND_DENIED = b"-NOPERM this user has no permissions to run the 'command' command\r\n"
 
 

@@ -1,7 +1,5 @@
 """Dialogs in AMQP for a proxy's engine, which the tests of its faults and of a scan's recorder share."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 from pamqp import commands
 from pamqp.commands import Basic, Channel

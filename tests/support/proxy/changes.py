@@ -1,7 +1,5 @@
 """Records SQL statements as calls, and gives short forms of what a recorded call changes."""
 
-from __future__ import annotations
-
 from raftchaos.proxy.results.calls import Call, Change
 from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.protocols.postgresql_wire import postgresql_message

@@ -1,7 +1,5 @@
 """A short conversation in each protocol, for tests of calls."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from pamqp.commands import Basic

@@ -1,7 +1,5 @@
 """Drives a proxy engine without sockets, in simulated time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 

@@ -7,8 +7,6 @@ everything else. The fork server imports it once and forks for each request, so 
 saves the coverage data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import json

@@ -1,7 +1,5 @@
 """Dialogs in MongoDB for a proxy's engine, which the tests of its faults and of a scan's recorder share."""
 
-from __future__ import annotations
-
 from raftchaos.proxy.toxics.toxic import TrafficFault
 from tests.support.protocols.mongodb_wire import message, reply
 from tests.support.proxy.engine_driver import EngineDriver

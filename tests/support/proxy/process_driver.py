@@ -1,7 +1,5 @@
 """Upstream servers, clients and helpers for tests of a real proxy process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

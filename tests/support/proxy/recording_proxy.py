@@ -1,11 +1,9 @@
 """A proxy that records the calls of real clients."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from raftchaos.common.subprocesses.spawn import new_event_loop
 from raftchaos.common.system.clock import SystemClock
@@ -17,7 +15,6 @@ from raftchaos.scan.proxies.recorder import CallRecorder
 from tests.support.proxy.process_driver import listener
 from tests.support.waiting import finish_closing_after
 
-T = TypeVar("T")
 TIMEOUT_SECONDS = 20
 
 
@@ -36,10 +33,10 @@ class RecordingProxy:
             self._data_plane.add_proxy(ProxySpec("p", f"127.0.0.1:{self.port}", f"127.0.0.1:{upstream_port}"), sock)
         )
 
-    def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(TIMEOUT_SECONDS)
 
-    def _call(self, function: Callable[[], T]) -> T:
+    def _call[T](self, function: Callable[[], T]) -> T:
         async def call() -> T:
             return function()
 

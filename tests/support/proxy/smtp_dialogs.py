@@ -1,7 +1,5 @@
 """Dialogs in SMTP for a proxy's engine, which the tests of its faults and of a scan's recorder share."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM

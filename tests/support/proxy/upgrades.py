@@ -1,7 +1,5 @@
 """Replaces a proxy process as an upgrade does, while the old one still has a connection."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A real Kubernetes API server with its etcd on free loopback ports, without nodes or controllers."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """The programs, credentials and command lines of the Kubernetes control plane that the tests start."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """The container images of the pod tests, as archives that a container runtime can import."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Runs kubectl, Helm and shell scripts as the administrator of a Kubernetes cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

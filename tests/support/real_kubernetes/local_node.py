@@ -5,8 +5,6 @@ packet leaves the node. The namespaces keep the cluster apart from the machine, 
 pod is root on the machine. Each component writes `PROGRAM.log` in the node's folder.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

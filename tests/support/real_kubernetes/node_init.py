@@ -7,8 +7,6 @@ the kernel kill every process of the node. The node therefore cannot outlive the
 Usage: python node_init.py NAME ADDRESS, in the folder for the node's files.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Run operator processes against a real API server and a real peer whose proxy carries traffic."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

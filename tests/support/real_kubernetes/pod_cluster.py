@@ -10,8 +10,6 @@ That cluster must be disposable, have one node, and share this machine's kernel,
 processes and networks of its pods.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,6 +1,6 @@
 """A sample web service in the pods of a real cluster, with clients for it and for the peer on its node."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - this file also runs in Python 3.11
 
 import contextlib
 import http.client

@@ -3,8 +3,6 @@
 Each bound in the schema yields two specs: one that barely satisfies it, and one that violates it.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Iterator

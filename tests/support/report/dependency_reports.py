@@ -1,7 +1,5 @@
 """Reports of an experiment as `init` writes it: one HTTP probe of a service, and a fault at its database."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from msgspec.structs import replace

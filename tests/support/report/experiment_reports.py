@@ -1,7 +1,5 @@
 """Sample reports of experiments on a shop, assembled from the records of three nodes as a peer does."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from functools import cache

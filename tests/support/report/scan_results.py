@@ -1,7 +1,5 @@
 """A scan result with one finding for every kind of evidence."""
 
-from __future__ import annotations
-
 from raftchaos.capture.untouched import UntouchedDestination
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.duplicate_write import WriteRepeated

@@ -1,7 +1,5 @@
 """A weekly suite run of 28 cells, modeled on one of Pulp, with every status and every harm."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

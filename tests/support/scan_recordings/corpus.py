@@ -1,7 +1,5 @@
 """The committed scan recordings. Beside each `NAME.scan.xz`, the file `NAME.txt` lists its expected judgments."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from pathlib import Path

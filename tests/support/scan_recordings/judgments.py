@@ -1,7 +1,5 @@
 """Lets the present checks judge a scan recording, each history with the knowledge of its time."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Lists the judgments of a recording as text. Each line can be understood alone, as it appears in a diff."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 

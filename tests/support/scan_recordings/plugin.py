@@ -3,8 +3,6 @@
 The scan is imported only when it is needed, because every run of pytest loads this module.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import shutil
@@ -17,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import REPOSITORY_ROOT
+lazy from tests.support.scan_recordings import corpus
 
 _FOLDER = REPOSITORY_ROOT / "build/scan-recordings"
 
@@ -62,8 +61,6 @@ def _keep(file: Path, name: str | None, test: _RunningTest) -> None:
     _FOLDER.mkdir(parents=True, exist_ok=True)
     test.recordings.append(Path(shutil.copy(file, _FOLDER)))
     if name and test.item.config.getoption("renew_recordings"):
-        from tests.support.scan_recordings import corpus
-
         corpus.add(name, file, _renewal_command(test.item))
 
 

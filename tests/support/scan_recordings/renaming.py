@@ -1,7 +1,5 @@
 """Renames the tables in the entries of a scan recording, as if the service's schema had other names."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Iterable, Iterator, Mapping

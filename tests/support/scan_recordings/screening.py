@@ -6,8 +6,6 @@ samples run on real libraries and servers. All such trials are therefore removed
 which we have planted in the code of our own sample.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from http import HTTPStatus
 from typing import Any

@@ -1,7 +1,5 @@
 """The shop's clients for its database, its job queue and its payment provider."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -8,8 +8,6 @@ Each table gets a column `id`. An UPDATE must not change a unique value. Deadloc
 read-only mode, which the trials of a failover need.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

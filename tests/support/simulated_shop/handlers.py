@@ -4,8 +4,6 @@ The docstring of a handler states its weakness, which `Request.is_repaired` remo
 data is damaged, without any knowledge of the scan. A failure that a handler does not catch gives status 503.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Coroutine

@@ -1,7 +1,5 @@
 """Further requests of the shop, which are safe beside their own copies, but may race with another request."""
 
-from __future__ import annotations
-
 from tests.support.simulated_shop.handlers import Request, handler
 
 

@@ -1,7 +1,5 @@
 """Runs the shop with its dependencies, and scans it with the real HTTP requests, flows and engine."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence

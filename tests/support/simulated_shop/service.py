@@ -1,7 +1,5 @@
 """The shop's process, the job queue and the payment provider."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator

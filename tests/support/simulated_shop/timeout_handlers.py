@@ -1,7 +1,5 @@
 """Further requests of the shop, whose transactions have a timeout although their statements have none."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Issues peer and caller certificates from a cluster's certificate authority."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A CA of the cluster's owner, for peers that are started with `--tls-ca`."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Creates the keys and certificates of peers in the same way as a starting peer does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raftchaos.common.identity.certificates import certificate_to_pem

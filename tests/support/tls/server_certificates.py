@@ -1,7 +1,5 @@
 """Self-signed certificates for test servers and for proxies that terminate TLS."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 

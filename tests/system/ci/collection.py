@@ -6,8 +6,6 @@ The argument is a JSON list with the arguments of each command. The output is a 
 selects. If a collection fails, the exit code is 1, and standard error has pytest's output.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

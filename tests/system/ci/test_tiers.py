@@ -1,7 +1,5 @@
 """Tests that CI runs every test in exactly one tier, and reports every failure."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

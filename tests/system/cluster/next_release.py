@@ -8,8 +8,6 @@ Run it like `raftchaos`, with an extra first argument that selects a variant:
 - An empty argument changes nothing else.
 """
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from typing import ClassVar

@@ -1,7 +1,5 @@
 """Tests that a real peer's analyst records, explains and persists proxy traffic without disturbing the peer."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """Tests that a peer forwards analytics queries about another node to that node."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.parse import quote

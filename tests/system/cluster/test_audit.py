@@ -1,7 +1,5 @@
 """Tests that the audit trail is the same on all real peers, also after a kill and after a snapshot."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

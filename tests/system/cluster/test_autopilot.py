@@ -1,7 +1,5 @@
 """Tests of the autopilot on real peers: voters that stop, fail and reload, and nodes that are removed and return."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -3,8 +3,6 @@
 The command starts a background peer that keeps running, but never if the user has named another cluster.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Tests that bad input yields a clear message, the documented exit code and no traceback."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """Tests that `python -m benchmarks` gets its figures from a real peer and a real browser."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that the leader keeps its office while it computes verdicts on a processor that is heavily overloaded."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

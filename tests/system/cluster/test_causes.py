@@ -1,7 +1,5 @@
 """Tests that the real cause of a failure reaches the user, together with its remedy."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 from pathlib import Path

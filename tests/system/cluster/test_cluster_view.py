@@ -1,7 +1,5 @@
 """Tests that `status` on a real cluster shows the warnings of other nodes, and the nodes that have gone silent."""
 
-from __future__ import annotations
-
 import re
 import signal
 import time

@@ -3,8 +3,6 @@
 The tests use the same commands and settings, but run local processes instead of containers.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

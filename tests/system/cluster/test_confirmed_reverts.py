@@ -1,7 +1,5 @@
 """Tests that `halt` and `run --wait` say only what real peers have confirmed, also if this machine's peer is gone."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

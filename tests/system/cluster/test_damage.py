@@ -1,7 +1,5 @@
 """Tests that a damaged data directory is refused with the file's name, and is never treated as empty."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that the demo works on this machine, takes under a minute and leaves nothing behind."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests that follow the procedures of docs/guides/recovery.md for a lost majority and for backups."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

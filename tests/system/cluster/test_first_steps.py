@@ -3,8 +3,6 @@
 The tests type the documented commands against a service that needs Redis, and expect verdicts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests of real peers whose data directory is on a small disk that fills up, with traffic measured from outside."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

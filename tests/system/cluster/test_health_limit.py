@@ -3,8 +3,6 @@
 An unhealthy service aborts the experiment, and a service of unknown health prevents it from starting.
 """
 
-from __future__ import annotations
-
 import re
 
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, wait_until

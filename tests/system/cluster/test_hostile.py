@@ -1,7 +1,5 @@
 """Tests that a connection to the Raft port from a non-peer changes nothing and is logged once."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import socket

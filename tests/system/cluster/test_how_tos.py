@@ -1,7 +1,5 @@
 """Tests that type the how-to guides verbatim, against services that behave like a reader's."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import threading

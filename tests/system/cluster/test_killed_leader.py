@@ -4,8 +4,6 @@ All tests share one cluster. Their fault is a plug-in that records each injectio
 on what the peers report.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

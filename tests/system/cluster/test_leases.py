@@ -1,7 +1,5 @@
 """Tests that the faults of a frozen, cut-off or killed peer revert by themselves, measured at the proxy."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import time

@@ -1,7 +1,5 @@
 """Tests of loads that real peers send: their results decide the verdict, and they never outlive the node's lease."""
 
-from __future__ import annotations
-
 import re
 import signal
 import time

@@ -1,7 +1,5 @@
 """Tests of `raftchaos mcp` as a process, with the official SDK's client and a real peer."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import sys

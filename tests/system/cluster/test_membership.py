@@ -1,7 +1,5 @@
 """Tests of forming a cluster, and of peers that join, restart and leave."""
 
-from __future__ import annotations
-
 import json
 import shutil
 

@@ -1,7 +1,5 @@
 """Tests that /metrics of real peers is complete and valid, and reflects what happens in an experiment."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 from collections.abc import Iterable

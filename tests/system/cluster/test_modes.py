@@ -1,7 +1,5 @@
 """Tests that the four modes behave as documented, as seen by the upstream, and survive the leader's death."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

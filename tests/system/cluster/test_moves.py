@@ -1,7 +1,5 @@
 """Tests of real peers that return with new addresses, and of a copy of a data directory beside its original."""
 
-from __future__ import annotations
-
 import shutil
 
 from msgspec.structs import replace

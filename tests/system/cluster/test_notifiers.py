@@ -1,7 +1,5 @@
 """Tests that a real cluster delivers notices to real receivers, and loses none when the leader is killed."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

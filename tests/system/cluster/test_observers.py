@@ -1,7 +1,5 @@
 """Tests of observers: they join, run experiments, serve users, follow any leader and can be promoted."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from typing import Any

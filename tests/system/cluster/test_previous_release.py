@@ -4,8 +4,6 @@ The previous release is built from its commit. It has an earlier protocol, so th
 upgraded peers are first a minority that waits, and then a majority that takes over from the old leader.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Tests of the pytest plug-in, both in this test suite and in suites that run as subprocesses."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -1,7 +1,5 @@
 """Tests of a cluster without a quorum: writes are refused quickly with a reason, while reads and halts work."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -4,8 +4,6 @@ Only what could collide with other programs on this machine is changed: ports ar
 keep their data in a temporary folder.
 """
 
-from __future__ import annotations
-
 import re
 
 import pytest

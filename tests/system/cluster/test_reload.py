@@ -1,7 +1,5 @@
 """Tests that the traffic through a peer's proxies survives everything but a final stop."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests that real peers stop electing leaders that keep pausing, and tell the operator."""
 
-from __future__ import annotations
-
 import signal
 import time
 

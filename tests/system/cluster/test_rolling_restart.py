@@ -1,7 +1,5 @@
 """Tests a rolling restart under running tasks, with the commands of docs/guides/operations.md."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Plants a marker in the environment of `raftchaos run`, and searches everything that a cluster puts out for it."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

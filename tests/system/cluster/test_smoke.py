@@ -1,7 +1,5 @@
 """An end-to-end smoke test with three real peers, real traffic and a killed leader. All faults must be reverted."""
 
-from __future__ import annotations
-
 from tests.support.processes.cluster_driver import Cluster, Shop, injection_counts, orchestration, outage, wait_until
 
 WAIT_SECONDS = 90.0

@@ -1,7 +1,5 @@
 """Tests with a peer whose code applies a command differently: the cluster notices, and the advice repairs it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

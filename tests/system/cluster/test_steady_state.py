@@ -1,7 +1,5 @@
 """Tests of steady-state probes on real peers: a service passes only if it tolerates its fault."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

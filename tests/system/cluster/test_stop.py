@@ -1,7 +1,5 @@
 """Tests of graceful shutdown: the peer reverts its faults, informs the cluster and leaves no process."""
 
-from __future__ import annotations
-
 import signal
 import time
 

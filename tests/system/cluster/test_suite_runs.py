@@ -1,7 +1,5 @@
 """Real peers run a suite that no command attends, through the death of their leader."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.experiments.table_cells import CellPosition, FaultKind

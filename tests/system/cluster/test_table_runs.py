@@ -1,7 +1,5 @@
 """Tests of `raftchaos run` with a table, and of `raftchaos suite`, on real peers."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

@@ -4,8 +4,6 @@ The fault is a file, so whether it is still active is seen from outside. Each fa
 whole table of commands is run at each stage.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

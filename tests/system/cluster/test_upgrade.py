@@ -1,7 +1,5 @@
 """Tests that a peer continues from the data of earlier releases, and refuses the data of later ones."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Tests of verdicts on a service under traffic: an outage never passes, with or without a probe."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that an experiment does not outlive the `raftchaos run --wait` command that waits for it."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

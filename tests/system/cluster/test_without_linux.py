@@ -1,7 +1,5 @@
 """Tests of the fallbacks for other POSIX systems. Every child process runs without the Linux-only calls."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Fixtures of the console tests: a cluster with a shop, its console, a browser and the npm packages."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 Run it with `make pictures`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import subprocess

@@ -1,7 +1,5 @@
 """Tests in a real browser that the console does what was typed, does it once, and loses nothing."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

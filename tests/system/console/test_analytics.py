@@ -1,7 +1,5 @@
 """The analytics page in a real browser: the findings, the decomposition and the forecast of a chosen node."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

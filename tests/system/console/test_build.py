@@ -1,7 +1,5 @@
 """Tests that the static files that peers serve match a build of the console's source."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests in a real browser that the console's forms can be filled in with the keyboard, and act once."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

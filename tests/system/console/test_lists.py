@@ -1,7 +1,5 @@
 """Tests in a real browser that the lists of schedules, commands and tasks say what happened, and to what."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -1,7 +1,5 @@
 """The objectives page in a real browser, with two weeks of history in a real Prometheus."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of the console in a real browser, with a real cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The map of services in a real browser."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The page of a suite run in a real browser, as a viewer sees it."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

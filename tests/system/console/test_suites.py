@@ -1,7 +1,5 @@
 """Suites in a real browser: they are created from a running system, started and stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests in a real browser that the editor names the line and the cause of a slip in YAML."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ They share one browser and one cluster, and run in the order of its life: it is 
 Prometheus in the last.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """The results that Prometheus returned for the queries of one panel."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

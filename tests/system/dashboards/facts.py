@@ -1,7 +1,5 @@
 """For each panel, a fact about the scenario that its data must show. This checks that the panel is correct."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

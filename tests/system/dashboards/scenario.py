@@ -1,7 +1,5 @@
 """The scenario that Prometheus scrapes: every kind of event that a dashboard shows, within a minute or two."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

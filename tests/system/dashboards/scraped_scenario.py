@@ -1,7 +1,5 @@
 """Run the scenario while a real Prometheus scrapes it, and then evaluate the dashboards' panels."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

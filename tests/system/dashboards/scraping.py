@@ -1,7 +1,5 @@
 """A real Prometheus that scrapes the peers of a test, with the configuration that `dashboards export` writes."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import urllib.error

@@ -2,8 +2,6 @@
 `promtool`.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable

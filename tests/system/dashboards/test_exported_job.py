@@ -1,7 +1,5 @@
 """Tests that a real Prometheus scrapes each kind of cluster with the exported job, also with new credentials."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from pathlib import Path

@@ -3,8 +3,6 @@
 Whether the queries show what has happened in a real cluster is tested in `test_panels.py`.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that every dashboard expression returns correct data from a real Prometheus after real experiments."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

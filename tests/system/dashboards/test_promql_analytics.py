@@ -1,7 +1,5 @@
 """Tests of the analytics commands on ten days of history in a real Prometheus."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A test in which all hosts of a cluster are replaced twice, while experiments run and Prometheus scrapes it."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import time

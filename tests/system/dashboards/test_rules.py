@@ -1,7 +1,5 @@
 """Tests with `promtool` that the rules are valid, and that each alert fires in its case but not in a similar one."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The servers whose rows the tests read."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 
 import pytest

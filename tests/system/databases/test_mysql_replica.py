@@ -1,7 +1,5 @@
 """Compares `mysql_error` with a server that is really read-only, and tests that nothing of the fault outlasts it."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Compares `postgresql_error` with a real standby, and tests that nothing of the fault outlasts it."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Iterator

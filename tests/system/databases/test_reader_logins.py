@@ -1,7 +1,5 @@
 """The scan's connection to a database changes nothing for the service, and a password is tried only once."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """The scan reads each change of a real database, and names the tables that it cannot read whole."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 

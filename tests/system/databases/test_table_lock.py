@@ -1,7 +1,5 @@
 """The shared lock makes two copies of a trigger or a procedure read before either updates, and it always ends."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

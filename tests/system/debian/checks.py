@@ -5,8 +5,6 @@ skipped on such a host, but each must pass on Debian 12's kernel. The list also 
 the kernel's version.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

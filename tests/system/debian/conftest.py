@@ -1,7 +1,5 @@
 """The virtual machine of the tests in this folder."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """An emulated machine with a clean Debian 13, which has no Python. Its disk is built once, and cached in `build/`."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

@@ -5,8 +5,6 @@ a machine, but it never appears slow from the inside. It sees one processor of a
 per second. While it is idle, its clock follows the host's.
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The entry point inside the virtual machine: it runs the checks with pytest and sends each result to the host."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from typing import Final

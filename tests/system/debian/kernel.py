@@ -1,7 +1,5 @@
 """Debian's kernel and an initrd that mounts the host's files. Both are cached in `build/`; nothing is installed."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import shutil

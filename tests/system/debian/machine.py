@@ -1,7 +1,5 @@
 """An emulated machine with Debian's kernel, systemd as PID 1, and the host's files."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import sys

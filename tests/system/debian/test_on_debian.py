@@ -1,7 +1,5 @@
 """Tests that each check in `checks` passes on Debian's kernel."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import pytest

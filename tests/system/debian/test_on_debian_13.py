@@ -1,7 +1,5 @@
 """The package on a clean Debian 13, with its own kernel, nftables, systemd and cgroup v2, and on Debian 11's kernel."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

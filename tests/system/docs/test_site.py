@@ -1,7 +1,5 @@
 """Tests that the documentation site has no dead links, loads nothing from other hosts, and can be searched."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

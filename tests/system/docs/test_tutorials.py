@@ -3,8 +3,6 @@
 Each test has one shell in its own network and PID namespaces, so the documented ports are free and nothing outlives it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

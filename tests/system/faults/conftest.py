@@ -1,7 +1,5 @@
 """Fixtures shared by the system tests of faults: a dedicated disk, and a process that writes to it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

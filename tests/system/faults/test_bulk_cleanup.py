@@ -1,7 +1,5 @@
 """Tests that all faults of a node are reverted, however many there are."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

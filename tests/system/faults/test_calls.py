@@ -1,7 +1,5 @@
 """Tests that the calls of real clients to real servers are traced, and that each traced name selects its call."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import uuid

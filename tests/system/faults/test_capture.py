@@ -1,7 +1,5 @@
 """Tests of `raftchaos exec` with real clients and servers, an unprivileged user, and hosts in another namespace."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

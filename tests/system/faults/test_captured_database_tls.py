@@ -1,7 +1,5 @@
 """Tests of temporary proxies for real database servers that offer TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 from collections.abc import AsyncIterator

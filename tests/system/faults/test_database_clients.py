@@ -1,7 +1,5 @@
 """Tests that database clients see the same errors and server state for an injected error as for a real one."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

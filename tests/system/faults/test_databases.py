@@ -1,7 +1,5 @@
 """Tests of injected database errors, as real clients of real servers receive them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

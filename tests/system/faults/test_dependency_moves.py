@@ -1,7 +1,5 @@
 """A dependency restarts or gets a new address, on two hosts with real peers. The effects are seen from outside."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

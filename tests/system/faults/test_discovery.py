@@ -1,7 +1,5 @@
 """`raftchaos discover` on hosts that are made of namespaces."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """Tests of `raftchaos exec` with real, unmodified clients whose HTTPS provider returns injected failures."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

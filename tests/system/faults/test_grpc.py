@@ -1,7 +1,5 @@
 """Tests of the gRPC fault with real gRPC clients and services, through a real proxy process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

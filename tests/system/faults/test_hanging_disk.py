@@ -4,8 +4,6 @@ The tests use a real file system on a loop device, frozen as a snapshot or a dea
 reaper but no peer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

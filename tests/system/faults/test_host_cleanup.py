@@ -1,7 +1,5 @@
 """Tests that all continuous process and resource faults are cleaned up, whichever of a peer's processes is killed."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

@@ -1,7 +1,5 @@
 """The kernel's filter for HTTP responses, on loopback."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Tests of HTTP/1.1 clients through a real peer to a service that requires HTTP/2 and a client certificate."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """A name selects only what really is that service, on three hosts with real peers."""
 
-from __future__ import annotations
-
 import json
 import math
 import sys

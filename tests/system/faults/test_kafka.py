@@ -3,8 +3,6 @@
 The brokers are three of librdkafka's mock brokers, whose leaders can be moved and which can return errors themselves.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 If this kernel lacks those features, `tests/system/debian` runs these tests on one that has them.
 """
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Callable, Iterator
 from pathlib import Path

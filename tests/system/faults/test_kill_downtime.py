@@ -1,7 +1,5 @@
 """Tests that the run of a kill lasts as long as its target is down, as observed from outside."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that a real peer tries a fault once more if its first injection takes too long."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

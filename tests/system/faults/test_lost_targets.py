@@ -1,7 +1,5 @@
 """Tests of experiments whose target disappears during a fault, from the fault to the verdict and the reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

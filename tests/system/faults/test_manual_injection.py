@@ -1,7 +1,5 @@
 """Tests of manually injected faults, pulses, plug-ins and fault listings on real peers, measured from outside."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import itertools

@@ -3,8 +3,6 @@
 The set has one running member. Its second member is down and has no vote, so a write concern of 2 waits forever.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

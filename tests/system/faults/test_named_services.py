@@ -1,7 +1,5 @@
 """Packet faults that name a service and its dependency, on two hosts with real peers. The programs measure them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

@@ -1,7 +1,5 @@
 """Tests that nftables and tc are restored after all network faults, whichever of a peer's processes is killed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that every type of fault reports when it affected nothing, since such an experiment proves nothing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

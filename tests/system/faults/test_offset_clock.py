@@ -1,7 +1,5 @@
 """Tests of running a command with an offset clock, observed from outside."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import time

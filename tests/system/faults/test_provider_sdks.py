@@ -3,8 +3,6 @@
 The providers are local stand-ins, which a forward proxy makes reachable under their real host names.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -3,8 +3,6 @@
 Each fault is injected into a proxy of its own.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import socketserver

@@ -1,7 +1,5 @@
 """Differential tests of `amqp_error`: clients see the same through the fault as when RabbitMQ has the real problem."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """However an experiment ends, its redirects leave nothing: real clients of Redis and RabbitMQ measure that."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

@@ -1,7 +1,5 @@
 """The life of a redirect in a task, with three real peers and a shop whose pool is connected to PostgreSQL."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that real clients of Redis Cluster and Redis Sentinel stay behind the proxies when the topology changes."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

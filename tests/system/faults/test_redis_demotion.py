@@ -1,7 +1,5 @@
 """Differential tests of `redis_error`: clients see the same through the fault as at a server in the real state."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """Tests that a process restarted during a fault gets the fault again if the experiment asks for that."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

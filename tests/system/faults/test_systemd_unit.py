@@ -3,8 +3,6 @@
 If systemd is not PID 1 on this host, `tests/system/debian` runs the test on a machine where it is.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

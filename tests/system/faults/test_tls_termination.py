@@ -1,7 +1,5 @@
 """Tests of proxies that terminate TLS, as TLS clients see them: faults, closing, certificate renewal and restarts."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Tests of what toxics set through toxiproxy's API do to connections, measured with the client's own clock."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import itertools

@@ -1,7 +1,5 @@
 """Tests of how toxics set through toxiproxy's API end: with the main process, a halt, a stop or a lost majority."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable, Iterator

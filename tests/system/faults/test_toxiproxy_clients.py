@@ -1,7 +1,5 @@
 """Tests that existing clients work with a peer unchanged: toxiproxy-python (PyPI) and toxiproxy-node-client (npm)."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import warnings
@@ -10,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+lazy from toxiproxy.exceptions import InvalidToxic, NotFound, ProxyExists
 
 from tests.support.processes.cluster_driver import Cluster, free_port
 from tests.support.processes.toxiproxy_driver import ToxiproxyDriver, ask, connect, hangs_up, refuses, relays, timed
@@ -92,15 +91,13 @@ def client_for(port: int) -> Any:
     """Return a toxiproxy-python client for a port. The library is old, so its warnings are suppressed."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
-        from toxiproxy import Toxiproxy as Client
+        from toxiproxy import Toxiproxy as Client  # noqa: PLC0415
     client = Client()
     client.update_api_consumer("127.0.0.1", port)
     return client
 
 
 def test_toxiproxy_python(api: ToxiproxyDriver) -> None:
-    from toxiproxy.exceptions import InvalidToxic, NotFound, ProxyExists
-
     api.start()
     client = client_for(api.port)
     assert client.running()

@@ -1,7 +1,5 @@
 """The API server that the tests of one file share. Each test must restore its state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the admission webhook: it validates resources at once, and blocks nothing while the operator is down."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

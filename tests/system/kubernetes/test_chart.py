@@ -1,7 +1,5 @@
 """Tests with real Helm that the chart installs the same resources as the Kustomize overlay."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from typing import Any

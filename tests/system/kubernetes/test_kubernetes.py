@@ -1,7 +1,5 @@
 """Tests of the operator with a real API server and a real peer: a resource runs once, whatever fails meanwhile."""
 
-from __future__ import annotations
-
 import re
 import time
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Tests of the operator processes: only one of several acts, and all export metrics."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of what the API server refuses by the schema alone, without the admission webhook."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of a ChaosSuite resource with a real API server and a real peer."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.processes.cluster_driver import ApiError, wait_until

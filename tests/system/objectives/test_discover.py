@@ -1,7 +1,5 @@
 """Tests of `raftchaos objective discover`, with a real Prometheus. The folder `catalog` tests the entries."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests of the check that `raftchaos objective add` makes, with real peers and a real Prometheus."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The tests print how long each event took. Run them with `-s` to see that.
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 import time

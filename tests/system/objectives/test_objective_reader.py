@@ -1,7 +1,5 @@
 """Tests of what the reader of an objective delivers, and of the check of a query, against a real Prometheus."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -4,7 +4,7 @@ It has three modes: `load` writes until the power is cut, `look` restarts the pe
 sets the clock during faults.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - this file also runs in Python 3.11
 
 import json
 import subprocess

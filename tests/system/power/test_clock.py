@@ -1,7 +1,5 @@
 """Tests that setting a machine's clock during faults does not affect leases, durations or deadlines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that no acknowledged write is lost when the power fails under load, on a real kernel and a real disk."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

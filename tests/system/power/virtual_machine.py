@@ -5,8 +5,6 @@ read-only, and its disk is a file mounted at `DISK`. It runs one module of this 
 the host.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 One nginx upstream retries, another opens its circuit breaker, and a Prometheus detects the fault.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from urllib.parse import urlencode

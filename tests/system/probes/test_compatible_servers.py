@@ -1,7 +1,5 @@
 """Probes, objectives and the command line get the same answers from Prometheus 2 and 3, and from VictoriaMetrics."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

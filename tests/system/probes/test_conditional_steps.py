@@ -1,7 +1,5 @@
 """Tests that a value that a probe found in a response decides which step runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that a real load process stops sending when its lease ends."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

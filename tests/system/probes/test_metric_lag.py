@@ -4,8 +4,6 @@ The cases mostly wait, so a fixture runs all of them at once, against one Promet
 because the faults of another experiment in the same cluster would make a failure inconclusive.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

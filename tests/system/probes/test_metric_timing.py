@@ -1,7 +1,5 @@
 """The inspector finds the timing of queries on a real Prometheus, whose samples were written beforehand."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Tests of an experiment whose steady state is an objective, through the command line and with a real Prometheus."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests of the sandboxed query process against a real Prometheus."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

@@ -1,7 +1,5 @@
 """Tests of probes against real servers: nginx with TLS, Prometheus and Alertmanager."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gzip

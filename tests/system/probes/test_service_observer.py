@@ -1,7 +1,5 @@
 """What the `service` probe sees of real programs on a host, also while a real peer injects faults."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import secrets

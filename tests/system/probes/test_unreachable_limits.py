@@ -1,7 +1,5 @@
 """A limit is refused if its query cannot reach it, and only then. The queries run on a real Prometheus."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests of the moved metrics of a report, with a real Prometheus."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

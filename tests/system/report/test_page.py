@@ -1,7 +1,5 @@
 """Tests that the HTML report shows its verdict and charts in a real browser, works by keyboard and fits a phone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raftchaos.verdicts.report import render_reports

@@ -1,7 +1,5 @@
 """Tests that real peers keep the results of a table: through a stop, a change, a new leader and a schedule."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

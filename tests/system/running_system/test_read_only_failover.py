@@ -1,7 +1,5 @@
 """Tests of the failover that `init` writes, for a service that writes to a real database through a real driver."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """Tests that a cluster on three hosts completes a scheduled suite by itself, while it and the service change."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tests that follow the guide "Test a running system", and compare each cell with what curl saw."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Each test also runs without the advised safeguard, which shows that the fault can do the damage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

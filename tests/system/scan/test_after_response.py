@@ -1,7 +1,5 @@
 """A restart between two steps and a long outage for a job, on our sample service and a real Redis."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shlex

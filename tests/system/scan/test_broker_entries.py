@@ -1,7 +1,5 @@
 """The entries that a scan counts as jobs, in a real Redis."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

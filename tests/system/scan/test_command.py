@@ -1,7 +1,5 @@
 """How `raftchaos scan` starts and ends: its sources, its errors, and what it leaves running."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import lzma

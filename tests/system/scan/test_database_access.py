@@ -1,7 +1,5 @@
 """A whole scan gets to the rows of its database, says so, and keeps the password to itself."""
 
-from __future__ import annotations
-
 import json
 import lzma
 import os

@@ -1,7 +1,5 @@
 """The checks of a deployment, on our sample service and a real Redis."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """The source locations, the logs and the secrets in the findings of services on real frameworks and clients."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Scans of flows, and of the work that follows a response, on a shop with a real PostgreSQL."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Scans of services whose alerts, skipped numbers and repairs resemble damage, with real databases and mail."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Iterator

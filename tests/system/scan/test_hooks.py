@@ -1,7 +1,5 @@
 """What the hooks report from real processes, however these were started."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

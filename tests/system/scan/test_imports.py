@@ -1,7 +1,5 @@
 """Tests that a real scan with reports loads nothing of the cluster's half, which the command line could import."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

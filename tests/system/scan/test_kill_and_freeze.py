@@ -3,8 +3,6 @@
 The scanned request is sound, so any finding would be false.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

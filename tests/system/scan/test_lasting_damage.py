@@ -1,7 +1,5 @@
 """Tests that a scan finds and replays what outlasts or hides a fault, and that its advice repairs it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

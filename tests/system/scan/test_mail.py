@@ -1,7 +1,5 @@
 """Tests of STARTTLS under capture, with a scan's proxies, aiosmtpd as the server and smtplib as the client."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

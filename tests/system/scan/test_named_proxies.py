@@ -1,7 +1,5 @@
 """Scans through the proxies of `--proxy`, at which the user points a service."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Scans from an OpenAPI document, and `init` with flows, on a service with a real PostgreSQL."""
 
-from __future__ import annotations
-
 import copy
 import json
 import re

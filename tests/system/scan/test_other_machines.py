@@ -1,7 +1,5 @@
 """What a scan lets another machine get. A second network namespace is that machine."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

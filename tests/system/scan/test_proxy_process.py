@@ -1,7 +1,5 @@
 """Tests of a scan's real proxy process, through its `ProxySession`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

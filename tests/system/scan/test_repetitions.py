@@ -1,7 +1,5 @@
 """Scans that send the same request twice, on a service with a real PostgreSQL."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass

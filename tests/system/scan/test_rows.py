@@ -1,7 +1,5 @@
 """Scans that read the rows of a real PostgreSQL or MariaDB, and judge what no statement shows."""
 
-from __future__ import annotations
-
 import lzma
 import sys
 from collections.abc import Iterator

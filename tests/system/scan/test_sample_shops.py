@@ -1,7 +1,5 @@
 """Short scans of parts of the Python shop. `tests/applications/test_shop_scans.py` scans the whole shops."""
 
-from __future__ import annotations
-
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

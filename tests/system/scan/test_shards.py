@@ -1,7 +1,5 @@
 """Shards and their merged report, from the command line, on our sample service and a real Redis."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Scans of a sound service whose races and retries differ from its serial runs, with a real PostgreSQL."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Scans of services on SQLite find their races and their unsafe retries, and raise no alarm on the sound ones."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 import sys

@@ -1,7 +1,5 @@
 """The transactions of a real SQLite appear in the trace, get their faults, and never wait for a scan that has ended."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """A scan names the SQLite databases that its service writes and that get no faults, and no others."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Separate commits that belong together: without a retry, they are only a note, and a finding with `--verify`."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -1,7 +1,5 @@
 """`raftchaos scan --enqueue` on our sample worker and a real Redis. The sample's files are an independent count."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import signal

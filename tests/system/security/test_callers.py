@@ -1,7 +1,5 @@
 """Tests of remote callers: tokens, logins, certificates, and what the log records about them."""
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests of real peers' certificates: renewal, expiry, theft, CA rotation, and what external clients see."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

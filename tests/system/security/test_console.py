@@ -1,7 +1,5 @@
 """Tests of `raftchaos console` with real peers: its link signs in, and it outlives the peer that it started with."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests that no header, query or body that passes through a proxy is stored, logged or shown."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os

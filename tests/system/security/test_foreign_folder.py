@@ -1,7 +1,5 @@
 """Tests that a peer that is started in another user's folder runs no code from that folder."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

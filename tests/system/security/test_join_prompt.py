@@ -1,7 +1,5 @@
 """`raftchaos cluster join` asks for its token at a terminal, so that sudo need not pass it on."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests of how real peers establish trust: join tokens, fingerprints and a man in the middle."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pty

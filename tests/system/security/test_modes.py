@@ -1,7 +1,5 @@
 """Tests that only a peer's own user can read or write its files."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -1,7 +1,5 @@
 """Tests of peers that have the same address in separate network namespaces, on one machine with a shared /run."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

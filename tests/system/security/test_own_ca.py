@@ -1,7 +1,5 @@
 """Tests of a cluster whose certificates come from its owner's CA."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until

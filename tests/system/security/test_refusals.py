@@ -1,7 +1,5 @@
 """Tests of what real peers refuse: wrong clocks, names, CAs and protocols, and requests from other sites."""
 
-from __future__ import annotations
-
 import http.client
 import os
 import socket

@@ -1,7 +1,5 @@
 """The Debian package, which is built once for all tests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 Prometheus is real, and runs as its own user. Of Grafana, only the files are checked.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

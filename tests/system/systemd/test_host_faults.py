@@ -3,8 +3,6 @@
 The effect is observed from outside the unit. A fault that this kernel lacks is tried in `tests/system/debian`.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

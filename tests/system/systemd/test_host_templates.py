@@ -4,8 +4,6 @@ The templates run as `raftchaos template` prints them, except that their steps a
 time, because all hosts use the same processor.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """Tests that the .deb and the .rpm are installed, upgraded, removed and purged under real systemd."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

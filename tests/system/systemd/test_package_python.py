@@ -1,7 +1,5 @@
 """Tests that the Python of the packages takes TLS roots and time zones from its host, and nothing else."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -3,8 +3,6 @@
 Each sound shop is a weak one that has followed its advice.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator

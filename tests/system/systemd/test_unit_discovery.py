@@ -1,7 +1,5 @@
 """Discovery under the shipped unit and real systemd."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

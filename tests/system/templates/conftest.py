@@ -1,7 +1,5 @@
 """The fixture that runs the template which a test's marker names."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.processes.cluster_driver import Cluster

@@ -3,8 +3,6 @@
 The brokers are those of librdkafka's mock cluster. The other servers are real.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

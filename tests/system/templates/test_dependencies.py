@@ -1,7 +1,5 @@
 """The templates for any dependency, against shops that call a payment service with httpx."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -1,7 +1,5 @@
 """The templates for external providers, against chat services that use OpenAI's SDK and a stub of a model."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

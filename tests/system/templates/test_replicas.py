@@ -1,7 +1,5 @@
 """The templates for several nodes, against nginx as the load balancer of three replicas, each behind a node's proxy."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path

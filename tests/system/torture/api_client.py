@@ -1,7 +1,5 @@
 """An API client that sends requests from the network namespace of the calling thread."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import ssl

@@ -7,8 +7,6 @@ already contains the order that a search would have to find. The checkers only c
 with the values. (PyPI has no maintained history checker, and Knossos and Porcupine are not for Python.)
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
 from collections import defaultdict

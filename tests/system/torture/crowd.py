@@ -4,8 +4,6 @@ The faults disturb nothing else. They cut off unused addresses, add a few millis
 processes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Set up the machines and services of a torture test, and tear them down whatever happens."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The history of a torture test: operations and outside observations, as plain data for the checkers."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import time

@@ -1,7 +1,5 @@
 """A machine of the cluster: a namespace, a small data disk, a wall clock, and the peer that runs on it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The nemesis, in Jepsen's sense: it executes a schedule of disturbances, records them and reverts them."""
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -4,8 +4,6 @@ Nothing is visible from outside, because the veth pairs are created inside the n
 test's process ID. The creator of a `Network` must close it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

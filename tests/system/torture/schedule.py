@@ -1,7 +1,5 @@
 """The schedule of disturbances, which is plain data drawn from one seed before the test begins."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Tests that each checker finds its violation, and finds nothing in a valid history."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Test that real peers replace a leader that is cut off while they rest."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Final

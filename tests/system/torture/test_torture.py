@@ -3,8 +3,6 @@
 RAFTCHAOS_TORTURE_MINUTES=10 runs it for longer, with a new seed each time. RAFTCHAOS_TORTURE_SEED=n repeats a run.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import threading

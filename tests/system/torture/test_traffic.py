@@ -1,7 +1,5 @@
 """Tests that the watchers see a partition exactly while it is active."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Outside observation: the service behind the proxies, steady requests through them, and polls of every peer."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """The clients' workload: documents and operations that are drawn from the seed."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections import deque

@@ -1,7 +1,5 @@
 """The option that tests the verdict table itself."""
 
-from __future__ import annotations
-
 import pytest
 
 

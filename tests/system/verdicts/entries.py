@@ -23,8 +23,6 @@ the verdict. An entry has these fields:
 | tells | regular expressions that the last line of output must match |
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

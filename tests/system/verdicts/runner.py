@@ -3,8 +3,6 @@
 `play` starts this module as the init process of those namespaces, so all other processes exit when it does.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

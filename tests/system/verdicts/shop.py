@@ -3,8 +3,6 @@
 `/` needs the server, and `/home` needs nothing. Every response is 200 or 503.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import threading
@@ -12,6 +10,13 @@ import time
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
+
+lazy from psycopg_pool import ConnectionPool
+lazy from redis import BlockingConnectionPool, Redis
+lazy from redis.backoff import ExponentialBackoff
+lazy from redis.retry import Retry
+lazy from urllib3 import PoolManager
+lazy from urllib3 import Retry as Again
 
 Query = Callable[[], object]
 BREAKER_OPEN = 10.0  # seconds
@@ -47,18 +52,12 @@ def client(options: argparse.Namespace) -> Query:
     if url is None:
         return lambda: None
     if url.startswith("redis:"):
-        from redis import BlockingConnectionPool, Redis
-        from redis.backoff import ExponentialBackoff
-        from redis.retry import Retry
-
         limits = {"socket_timeout": timeout, "socket_connect_timeout": timeout}
         redis_pool = BlockingConnectionPool.from_url(
             url, max_connections=connections, retry=Retry(ExponentialBackoff(cap=1, base=0.1), retries), **limits
         )
         return lambda: Redis(connection_pool=redis_pool).get("cart")
     if url.startswith("postgresql:"):
-        from psycopg_pool import ConnectionPool
-
         pool = ConnectionPool(url, min_size=connections, timeout=timeout or 30, open=True)
 
         def select() -> None:
@@ -66,9 +65,6 @@ def client(options: argparse.Namespace) -> Query:
                 connection.execute("SELECT 1")
 
         return select
-    from urllib3 import PoolManager
-    from urllib3 import Retry as Again
-
     retry = Again(total=retries, status_forcelist=[503], backoff_factor=0.02)
     headers = {} if connections else {"Connection": "close"}
     http = PoolManager(maxsize=connections or 1, timeout=timeout, retries=retry, headers=headers)

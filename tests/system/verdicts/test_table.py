@@ -1,7 +1,5 @@
 """Real services with known behavior get the verdicts of the table. The cases mostly wait, so `-n 10` suits them."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the analyst process as the main process sees it: lazy start, queries, replacement and priority."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Tests of the periodic report of `AnalystService`: forecasts with their outcomes, and detection delays."""
 
-from __future__ import annotations
-
 import json
 import math
 from contextlib import closing

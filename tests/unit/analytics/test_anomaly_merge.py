@@ -1,7 +1,5 @@
 """Merging the anomalies of several peers for a report."""
 
-from __future__ import annotations
-
 import json
 import math
 from typing import Any

@@ -1,13 +1,12 @@
 """Tests of the six anomaly types: each detector finds and measures a planted anomaly, and ignores normal data."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+lazy from scipy import stats
 
 from raftchaos.analytics.anomalies.cascade import CascadeDetector, RequestCounts
 from raftchaos.analytics.anomalies.counts import CountDetector, lower_tail, upper_tail
@@ -27,8 +26,6 @@ from raftchaos.analytics.results.views import AnomalyType
     st.floats(min_value=0.01, max_value=2),
 )
 def test_tails_are_those_of_the_negative_binomial(count: int, mean: float, alpha: float) -> None:
-    from scipy import stats  # The import takes a second, which every test process would otherwise spend.
-
     exact = stats.nbinom(1 / alpha, 1 / (1 + alpha * mean))
     assert upper_tail(count, mean, alpha) == pytest.approx(exact.sf(count - 1), rel=1e-6, abs=1e-12)
     assert lower_tail(count, mean, alpha) == pytest.approx(exact.cdf(count), rel=1e-6, abs=1e-12)
@@ -166,8 +163,6 @@ def test_errors_are_over_when_they_have_gone() -> None:
 
 
 def test_the_probability_is_that_of_the_binomial() -> None:
-    from scipy import stats
-
     assert binomial_upper_tail(12, 200, 0.02) == pytest.approx(stats.binom.sf(11, 200, 0.02))
     assert binomial_upper_tail(0, 200, 0.02) == 1.0
     assert binomial_upper_tail(5, 5, 0.5) == pytest.approx(0.5**5)

@@ -1,7 +1,5 @@
 """Tests of regressions with AR(1) errors."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

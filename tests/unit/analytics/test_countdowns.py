@@ -1,7 +1,5 @@
 """Tests that the days until a date are judged from their first reading, without a model."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.analytics.results.objectives import SeriesAnalysis

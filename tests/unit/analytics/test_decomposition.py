@@ -1,7 +1,5 @@
 """Seasonal decomposition: the detection of periods, the components, and series that cannot be decomposed."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

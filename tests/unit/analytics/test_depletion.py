@@ -1,7 +1,5 @@
 """Tests of the estimate of when a resource runs out. The limit is 100, and the latest reading is at the time 0."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Tests of the generic anomaly detector: what it detects, what it ignores, and that it never looks ahead."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

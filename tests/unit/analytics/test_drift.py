@@ -1,7 +1,5 @@
 """Tests of gradual rises of latency and errors: their anomalies, and their effect on the health score."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Tests of the analytics engine on known recordings, and of examples/analyze_events.py."""
 
-from __future__ import annotations
-
 import runpy
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of which file systems a peer samples, and of how it records them."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Sequence

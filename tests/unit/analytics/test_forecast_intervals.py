@@ -1,7 +1,5 @@
 """Prediction intervals: their coverage on series that break ARIMA's assumptions, and forecasts after an excursion."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

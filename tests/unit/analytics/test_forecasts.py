@@ -1,13 +1,13 @@
 """Forecasts: agreement with statsmodels, model selection, intervals and limits."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path
 
 import numpy as np
 import pytest
+lazy from statsmodels.tsa.arima.model import ARIMA
+lazy from statsmodels.tsa.forecasting.stl import STLForecast
 
 from raftchaos.analytics.forecasts.arima import Order, differences_needed, fit_arima, select_arima
 from raftchaos.analytics.forecasts.model import MAX_HISTORY, ForecastModel, StlArimaModel, fit_model, naive_forecast
@@ -73,9 +73,6 @@ def test_a_backtest_forecasts_as_statsmodels_does_from_the_same_readings(order: 
 
 @pytest.mark.filterwarnings("ignore:::statsmodels")
 def test_one_season_is_forecast_as_by_stlforecast(week: ForecastModel) -> None:
-    from statsmodels.tsa.arima.model import ARIMA
-    from statsmodels.tsa.forecasting.stl import STLForecast
-
     assert isinstance(week, StlArimaModel)
     values = week.history.series.values
     scaled = np.log(values) if week.log_scale else values

@@ -1,7 +1,5 @@
 """Forecasts from days of fine readings: seasons, drift, clean-ups and the time to a limit."""
 
-from __future__ import annotations
-
 import pickle
 
 import numpy as np

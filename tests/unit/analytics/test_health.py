@@ -1,7 +1,5 @@
 """Tests of the health score of a target and of its factors."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the health that a node reports for the services behind its proxies."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.analytics.health import (

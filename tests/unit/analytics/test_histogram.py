@@ -1,7 +1,5 @@
 """Tests of the log histogram: quantiles within 1 %, exact merges, and a validated packed form."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

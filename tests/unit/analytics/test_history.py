@@ -1,7 +1,5 @@
 """Tests of the series that analyses start from: faults and their recovery are left out, and the step adapts."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import numpy as np

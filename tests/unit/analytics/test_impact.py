@@ -1,7 +1,5 @@
 """Tests of the impact estimates, on synthetic data with a known effect."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

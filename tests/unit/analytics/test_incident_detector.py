@@ -1,7 +1,5 @@
 """Tests of `IncidentDetector` on a recording with gaps, clock steps, unusual names, and names that come and go."""
 
-from __future__ import annotations
-
 import math
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Tests of `IncidentTracker`: the life cycle of an incident, and when faults explain it."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

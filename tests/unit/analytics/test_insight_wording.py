@@ -1,7 +1,5 @@
 """Tests of the sentences of an insight, and of the names and numbers in them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

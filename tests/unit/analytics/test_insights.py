@@ -1,7 +1,5 @@
 """Tests of insights on generated traffic: limits, warnings, endpoints, and when they clear."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import pickle

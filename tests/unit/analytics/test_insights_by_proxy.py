@@ -1,7 +1,5 @@
 """Tests that objectives, warnings, health and analyses are about each proxy, and not about the sum of all calls."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that analyses load only the libraries that they use, and leave Python's settings as they were."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Tests of insights that look hours or days ahead, and of warnings from before a restart."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from pathlib import Path

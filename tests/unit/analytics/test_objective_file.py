@@ -1,7 +1,5 @@
 """Tests of reading objectives from a file."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

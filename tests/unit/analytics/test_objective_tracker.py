@@ -1,7 +1,5 @@
 """Tests of the forecasts, warnings, anomalies and unknown states of the series of objectives."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

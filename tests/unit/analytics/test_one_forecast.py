@@ -1,7 +1,5 @@
 """Tests that the sentence, the crossing and the forecast of a series all come from one path."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

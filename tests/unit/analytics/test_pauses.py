@@ -1,7 +1,5 @@
 """Tests of a peer whose analyst runs only when it is needed: what ends a pause, and what survives one."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

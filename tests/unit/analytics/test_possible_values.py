@@ -1,7 +1,5 @@
 """Tests that no analysis of a host's CPU reports a value that cannot occur, or an interval that says nothing."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

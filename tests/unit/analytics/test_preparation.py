@@ -1,9 +1,8 @@
 """Series with gaps, outages and breaks, and short ones: their periods, trends and forecasts."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
+lazy from statsmodels.datasets import sunspots
 
 from raftchaos.analytics.forecasts.decomposition import decompose
 from raftchaos.analytics.forecasts.model import fit_model
@@ -40,8 +39,6 @@ def test_the_fundamental_period_is_steady_as_a_series_grows(step: int) -> None:
 
 
 def test_sunspots_have_a_cycle_of_eleven_years() -> None:
-    from statsmodels.datasets import sunspots
-
     assert prepare(series(sunspots.load_pandas().data["SUNACTIVITY"], 365.25 * 86_400)).periods == (11,)
 
 

@@ -1,7 +1,5 @@
 """Tests of the recording: events land in the right time bucket, whatever their order, the clock or their names."""
 
-from __future__ import annotations
-
 import logging
 import math
 import random

@@ -1,7 +1,5 @@
 """Tests of how the buckets of the data plane are recorded: by proxy, and only as far as they have been read."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

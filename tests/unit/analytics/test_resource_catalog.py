@@ -1,7 +1,5 @@
 """Tests of reading the catalog of resources, and of dividing a query that has too many series."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of `Series`: construction, slicing and validation."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests of the incidents of one series, of the monitor of an objective's series, and of cascades among objectives."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from msgspec.structs import replace

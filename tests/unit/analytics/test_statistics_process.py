@@ -1,7 +1,5 @@
 """Tests of the child process in which the analyst runs statsmodels."""
 
-from __future__ import annotations
-
 import os
 import select
 import time

@@ -1,7 +1,5 @@
 """Tests that a sudden breach is announced while it lasts and not afterwards, on generated traffic."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests of trend analysis: direction, confidence, sparse and autocorrelated data, and change points."""
 
-from __future__ import annotations
-
 import re
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Tests of the API through the client, against real servers on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the API over raw HTTP: problem responses, size limits and hostile input."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Tests of event streams over plain HTTP: resumption, filtering, heartbeats and limits."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

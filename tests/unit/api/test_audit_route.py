@@ -1,7 +1,5 @@
 """Tests of `GET /audit`, which returns pages of the audit trail."""
 
-from __future__ import annotations
-
 import aiohttp
 import pytest
 

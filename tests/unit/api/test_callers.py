@@ -1,7 +1,5 @@
 """Tests of access control: roles, tokens, certificates, the local user's socket and cross-site requests."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

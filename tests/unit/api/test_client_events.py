@@ -1,7 +1,5 @@
 """Tests of how the client follows events across peers, against real servers on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import aclosing

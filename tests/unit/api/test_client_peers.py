@@ -3,8 +3,6 @@
 The peers are real servers on loopback.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests of how a peer serves the console's page, and of the browser requests that it refuses."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import aiohttp

@@ -1,7 +1,5 @@
 """Tests of `POST /documents/check`, which validates the text of an experiment while it is being edited."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import aiohttp

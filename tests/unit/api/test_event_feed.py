@@ -1,7 +1,5 @@
 """Tests of the event feed: each reader gets every event once and in order, or a marker of the gap."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 

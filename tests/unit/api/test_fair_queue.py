@@ -1,7 +1,5 @@
 """Tests of fair queuing: a caller that makes heavy use of a peer delays only its own requests."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -1,7 +1,5 @@
 """Tests of the period in which the faults of a task were active."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of requests that a peer forwards, because only the peer of another node can answer them."""
 
-from __future__ import annotations
-
 import aiohttp
 
 from tests.support.api.plain_http import API, assert_problem

@@ -1,7 +1,5 @@
 """Tests that the API builds its views of large tasks outside the event loop, which also sends Raft's heartbeats."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import aiohttp

@@ -1,7 +1,5 @@
 """Tests of which nodes may search which Prometheus for the moved metrics of a task."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.api.moved_metrics import _known_sources

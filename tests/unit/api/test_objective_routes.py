@@ -1,7 +1,5 @@
 """Tests of saving objectives through the API, and of experiments that name them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

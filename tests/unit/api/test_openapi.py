@@ -1,7 +1,5 @@
 """Tests that openapi.json describes the actual responses."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

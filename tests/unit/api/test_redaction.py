@@ -1,7 +1,5 @@
 """Tests that the API's responses do not disclose the secrets of an experiment."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import aiohttp

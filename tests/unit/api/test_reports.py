@@ -1,7 +1,5 @@
 """Tests of the report of a task over HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

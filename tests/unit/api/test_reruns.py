@@ -1,7 +1,5 @@
 """Tests of `POST /tasks/{id}/rerun`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the API's responses on the wire, for each way in which HTTP lets a caller send a request."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """Tests of the report of a suite run over HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

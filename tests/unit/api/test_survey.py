@@ -1,7 +1,5 @@
 """Tests that the API and the commands show the warnings of all nodes, and claim nothing about silent ones."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

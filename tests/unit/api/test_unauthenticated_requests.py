@@ -1,7 +1,5 @@
 """Tests that no route of any HTTP server reads a request's body before refusing an unauthenticated caller."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import ssl

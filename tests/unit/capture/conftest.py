@@ -1,7 +1,5 @@
 """A program and a server for the tests of capture."""
 
-from __future__ import annotations
-
 from tests.support.processes.capture_driver import program, server
 
 __all__ = ["program", "server"]  # fixtures

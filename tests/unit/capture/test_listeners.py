@@ -1,7 +1,5 @@
 """Tests of looking up listening sockets, and of probing the destinations that have none."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -1,7 +1,5 @@
 """Tests of which destinations get faults, and of the names of their proxies."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of the supervisor with fixed routes, and of controlling a command with its descendants."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Tests of telling reads from all else in the bytes of a client."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 

@@ -1,7 +1,5 @@
 """Fixtures that run the command line in the test's process."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

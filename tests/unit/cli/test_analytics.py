@@ -1,7 +1,5 @@
 """Tests of `raftchaos analytics` on valid and invalid files, and of timestamp parsing."""
 
-from __future__ import annotations
-
 import io
 import json
 import sys

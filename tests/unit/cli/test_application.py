@@ -1,7 +1,5 @@
 """Tests of experiments that refer to an Application document, as the command line reads them from files."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests of what `status`, `analytics insights` and the lists print about other nodes, and about many nodes."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Tests of the mistakes with Docker Compose that are refused without an engine."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Tests of a peer's settings: flags, the config file, and invalid values."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of how a command chooses its cluster: from a login, or from the user's local peer."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """Tests of what the commands of `raftchaos analytics` print for a CSV file."""
 
-from __future__ import annotations
-
 import csv
 import json
 import random

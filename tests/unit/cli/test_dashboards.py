@@ -1,7 +1,5 @@
 """Tests of what `raftchaos dashboards export` says, with and without a peer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

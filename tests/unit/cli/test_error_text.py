@@ -1,7 +1,5 @@
 """Tests of hints as data, and of the line in which the command line reports an error."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Tests of `raftchaos exec`: which host names it points at the proxies of its peer where capture is unavailable."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import click
@@ -9,11 +7,8 @@ import pytest
 
 from raftchaos.api.views import proxy_view
 from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
-from raftchaos.cli import captured_command
 from raftchaos.cli.commands import exec as program
-from raftchaos.cli.peers import local_peer
 from raftchaos.client.messages.faults import ProxyView
-from raftchaos.common.subprocesses import host_override
 from raftchaos.node.proxies.proxy_config import ProxyRecord
 from tests.support.cli import CliResult
 
@@ -25,9 +20,9 @@ def _without_capture(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise CaptureUnavailable(UnavailableReason.OLD_KERNEL)
 
-    monkeypatch.setattr(captured_command, "exit_like", refuse)
-    monkeypatch.setattr(local_peer, "ensure_peer", lambda peers, _, for_capture: peers)
-    monkeypatch.setattr(host_override, "exec_command", lambda *_: click.get_current_context().exit(0))
+    monkeypatch.setattr(program, "exit_like", refuse)
+    monkeypatch.setattr(program, "ensure_peer", lambda peers, _, for_capture: peers)
+    monkeypatch.setattr(program, "exec_command", lambda *_: click.get_current_context().exit(0))
 
 
 def proxy(listen: str, upstream: str, own_certificate: str = "") -> ProxyView:
@@ -60,7 +55,7 @@ def test_only_hosts_with_a_suitable_proxy_are_pointed_at_it(
 ) -> None:
     exec_arguments: list[object] = []
     monkeypatch.setattr(program, "call_peer", lambda *_, **__: [proxy(listen, upstream, own_certificate)])
-    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *args: exec_arguments.extend(args))
+    monkeypatch.setattr(program, "exec_with_overrides", lambda *args: exec_arguments.extend(args))
     result = raftchaos("exec", "--", "true")
     assert result.code == 0
     assert (exec_arguments[1] if exec_arguments else None) == overrides
@@ -70,7 +65,7 @@ def test_all_ports_of_a_host_are_at_one_address(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     exec_arguments: list[object] = []
-    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *args: exec_arguments.extend(args))
+    monkeypatch.setattr(program, "exec_with_overrides", lambda *args: exec_arguments.extend(args))
     web = proxy("127.1.0.1:443", "https://api.pay.test", "PEM")
     for address, code in (("127.1.0.2", 2), ("127.1.0.1", 0)):
         proxies = [web, proxy(f"{address}:5432", "api.pay.test:5432")]
@@ -87,7 +82,7 @@ def test_a_proxy_created_through_the_toxiproxy_api_serves_no_host(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     exec_arguments: list[object] = []
-    monkeypatch.setattr(host_override, "exec_with_overrides", lambda *args: exec_arguments.extend(args))
+    monkeypatch.setattr(program, "exec_with_overrides", lambda *args: exec_arguments.extend(args))
     untrusted = ProxyRecord("his", "127.9.9.9:1024", "db.shop.test:1024", None, toxiproxy_name="his")
     proxies = [proxy("127.1.0.1:443", "https://api.pay.test", "PEM"), proxy_view("a", untrusted, {})]
     monkeypatch.setattr(program, "call_peer", lambda *_, **__: proxies)

@@ -1,7 +1,5 @@
 """Tests that a folder drops no experiment in silence."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests of the default directories in which commands store and look for files."""
 
-from __future__ import annotations
-
 import os
 import pwd
 from collections.abc import Callable, Iterator

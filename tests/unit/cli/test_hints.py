@@ -1,7 +1,5 @@
 """Tests of the hints that say which request to probe when the probed ones evade a fault."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of what a repeated `raftchaos init --all` adds and keeps, and of the suite that its folder makes."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests of `raftchaos init` against a real application behind a login."""
 
-from __future__ import annotations
-
 import io
 import shlex
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Tests of the commands `raftchaos init --service` and `--all`, and of their notes."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable

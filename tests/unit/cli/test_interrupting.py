@@ -1,7 +1,5 @@
 """Tests that Ctrl-C ends a command that would otherwise wait forever."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

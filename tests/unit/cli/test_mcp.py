@@ -1,7 +1,5 @@
 """Tests of `raftchaos mcp` when its optional dependency is not installed."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Tests that any peer answers for an objective, and of what `analytics` and `status` print about objectives."""
 
-from __future__ import annotations
-
 import json
 import math
 import time

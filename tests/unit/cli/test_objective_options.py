@@ -1,7 +1,5 @@
 """Tests of what `raftchaos objective add` refuses without asking a peer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the commands that need no cluster (validate, template, fault types), and of invalid input files."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of `raftchaos init` and `raftchaos doctor`, as run by a new user who has no cluster yet."""
 
-from __future__ import annotations
-
 import io
 import json
 import pwd

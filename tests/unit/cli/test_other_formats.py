@@ -1,7 +1,5 @@
 """Tests of the errors for documents that were written for other tools."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of YAML output, of commands quoted in messages, and of tables in terminals."""
 
-from __future__ import annotations
-
 import io
 import os
 import random

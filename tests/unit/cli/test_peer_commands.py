@@ -1,7 +1,5 @@
 """Tests of the output and exit codes of commands that call a peer, over real HTTP."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

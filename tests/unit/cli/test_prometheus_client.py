@@ -1,7 +1,5 @@
 """Tests of what the client for Prometheus, and a command that uses it, do with a gateway in front of the server."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import AsyncIterator

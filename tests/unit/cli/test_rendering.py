@@ -1,7 +1,5 @@
 """Tests of how tables and lines of markup are rendered in pipes and on terminals."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

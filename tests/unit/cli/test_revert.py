@@ -1,7 +1,5 @@
 """Tests of `raftchaos fault revert`, which reverts the faults of a dead peer without a cluster."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Tests that each command which stops faults reports what the nodes have confirmed, and nothing more."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

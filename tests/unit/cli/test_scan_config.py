@@ -1,7 +1,5 @@
 """The saved settings of a scan."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from pathlib import Path

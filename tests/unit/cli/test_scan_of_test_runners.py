@@ -1,7 +1,5 @@
 """Tests that `raftchaos scan` takes no test runner for a batch job."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

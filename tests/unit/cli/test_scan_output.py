@@ -1,7 +1,5 @@
 """Tests of what a scan prints while it runs and at its end, and of what it leaves to `--verbose`."""
 
-from __future__ import annotations
-
 import resource
 import stat
 import sys

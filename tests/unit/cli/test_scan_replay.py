@@ -1,7 +1,5 @@
 """The command that replays a finding."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

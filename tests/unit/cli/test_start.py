@@ -1,7 +1,5 @@
 """Tests of the command line's startup: lazy imports, help texts and usage errors."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

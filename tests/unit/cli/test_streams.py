@@ -1,7 +1,5 @@
 """Tests that closed, full, broken or ASCII-only standard streams cause a message and never a traceback."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

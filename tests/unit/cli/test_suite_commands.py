@@ -1,7 +1,5 @@
 """Tests of `raftchaos suite`, and of the options of `raftchaos run` for a table. No leader advances the runs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

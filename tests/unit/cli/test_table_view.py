@@ -1,7 +1,5 @@
 """The layout of the dependency table in a terminal."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.cli.views.output import render

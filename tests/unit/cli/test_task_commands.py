@@ -1,7 +1,5 @@
 """Tests of the commands that submit, follow, pause and cancel tasks."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

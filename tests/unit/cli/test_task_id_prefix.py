@@ -1,7 +1,5 @@
 """Tests that an unambiguous prefix of a task id stands for the task."""
 
-from __future__ import annotations
-
 from typing import cast
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of `raftchaos template`, and of experiments that refer to other documents."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that each kind of file reads a number or a date in a field for text as it was typed, and names its version."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

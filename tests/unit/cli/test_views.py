@@ -1,7 +1,5 @@
 """Tests of how tasks, previews and errors are displayed."""
 
-from __future__ import annotations
-
 import re
 import time
 from typing import Any

@@ -3,8 +3,6 @@
 A connection is reused only after a complete response, and a request is never sent twice.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Tests that server-sent events are decoded correctly in any chunking."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests of the choice of the peers that confirm a halt."""
 
-from __future__ import annotations
-
 from raftchaos.client.api_client import _one_peer_per_side
 from raftchaos.client.messages.cluster import HaltResponse
 

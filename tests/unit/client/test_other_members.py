@@ -1,7 +1,5 @@
 """Tests of the cluster to which `halt` and `status` turn when their own call gets no response."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

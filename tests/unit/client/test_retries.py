@@ -1,7 +1,5 @@
 """Tests of a request that the client sends again."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

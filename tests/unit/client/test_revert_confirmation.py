@@ -1,7 +1,5 @@
 """Tests of the decision whether faults may be called reverted, and of its wording."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

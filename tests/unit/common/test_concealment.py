@@ -1,7 +1,5 @@
 """Tests of hiding known values in text and records."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common.concealment import Concealer

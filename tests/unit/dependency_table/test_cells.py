@@ -1,7 +1,5 @@
 """Tests of the dependency table: its cells, its wording and its reports."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

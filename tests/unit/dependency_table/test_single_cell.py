@@ -1,7 +1,5 @@
 """Tests of a judged cell with its acceptance and its earlier result, and of the exit code that it gives."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """The summary of a suite run, and its report in each format."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from xml.etree import ElementTree as XML

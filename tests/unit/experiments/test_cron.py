@@ -1,7 +1,5 @@
 """Tests of when schedules are due, especially around daylight saving time changes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from datetime import UTC, date, datetime, timedelta
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Runs the examples of docs/guides/login.md against a shop that rotates its session cookie with every response."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import textwrap

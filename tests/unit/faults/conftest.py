@@ -1,7 +1,5 @@
 """Fixtures shared by the unit tests of faults."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Iterator

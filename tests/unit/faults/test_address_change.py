@@ -1,7 +1,5 @@
 """Tests of the decisions behind `address_change`: which addresses move, and where to."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 import pytest

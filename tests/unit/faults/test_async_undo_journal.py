@@ -1,7 +1,5 @@
 """Tests of the main process's undo journal on a hanging disk: no caller waits long, and no write is lost."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

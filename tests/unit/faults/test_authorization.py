@@ -1,7 +1,5 @@
 """Tests that every injection is authorized for all that it affects, whatever the fault and however it is selected."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Tests of `Batcher`: requests are processed in batches, and a pending batch does not block the loop's shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests of the faults' requirements on the host, and of the execution of undo plans."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Tests of finding the peer's cgroup under each kind of mount, and of the limits that apply to it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import NoReturn

@@ -1,7 +1,5 @@
 """Tests of the fault parameters that are read without the catalog, and of their encoding for the proxy process."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import convert
 

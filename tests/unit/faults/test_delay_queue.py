@@ -1,7 +1,5 @@
 """Tests of the queue in which packets wait where the kernel lacks netem."""
 
-from __future__ import annotations
-
 import random
 
 from raftchaos.faults.network.delay_worker import DelayQueue, Impairments, Packet

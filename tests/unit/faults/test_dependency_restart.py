@@ -1,7 +1,5 @@
 """Tests of how a dependency's restart is requested from a container engine, and seen from another host."""
 
-from __future__ import annotations
-
 import json
 import socket
 import socketserver

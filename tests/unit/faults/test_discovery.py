@@ -1,7 +1,5 @@
 """The names of services, and the join of inventories."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the inventory, which compares the active faults with the undo journal and marks every difference."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that an injection tells a namespace that is gone from other errors, so that its run can move to a new pod."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 

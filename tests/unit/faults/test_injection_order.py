@@ -1,7 +1,5 @@
 """Tests that a one-shot fault happens under the lasting faults of its step, and never without them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of the undo journal on a full disk."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """Tests of the faults that Kubernetes carries out, against a fake API server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,7 +1,5 @@
 """Tests of runs whose targets disappear, and of runs that follow the replacements of their targets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

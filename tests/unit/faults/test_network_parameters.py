@@ -1,7 +1,5 @@
 """Tests of the parameters of network faults: which are accepted, and how the others are reported."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of nftables and tc rules, the self-isolation check and name lookups. None of them needs the kernel."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import threading

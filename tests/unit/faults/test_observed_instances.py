@@ -1,7 +1,5 @@
 """Which instances a `service` probe watches, and who may have them watched."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests of the recognition of a container's main process, whose commands would be killed with it."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.faults.process.own_container import is_main_process

@@ -1,7 +1,5 @@
 """Tests of plug-in faults: the examples work, and files that other users could change are not run."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests of the proxy in front of a pod's port while faults start and end. The pod shares this process's network."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

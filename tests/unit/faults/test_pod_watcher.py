@@ -1,7 +1,5 @@
 """Tests of tracking the readiness and restarts of pods during faults."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

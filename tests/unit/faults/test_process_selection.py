@@ -1,7 +1,5 @@
 """Tests of selecting processes by pattern, port, container and PID file, and of the safety checks on a selection."""
 
-from __future__ import annotations
-
 import http.server
 import json
 import os

@@ -3,8 +3,6 @@
 A run has one undo record however often its fault is switched, and an action that cannot be undone happens once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Tests of the executor and of undo plans against the real proxy process, measured from a client's side."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

@@ -3,8 +3,6 @@
 When the main process is killed, freezes or loses its lease, the reaper reverts each open record once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

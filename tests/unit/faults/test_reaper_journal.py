@@ -1,7 +1,5 @@
 """Tests of the reaper's undo journal on a hanging disk: the open records stay known, and the reaper never blocks."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

@@ -1,7 +1,5 @@
 """Tests of the reaper's supervisor with a real reaper: starting, sending the lease, restarting and taking over."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Tests that the parts of the inventories that a fault gets lead to the same addresses as the whole inventories."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from ipaddress import ip_address

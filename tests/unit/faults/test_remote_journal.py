@@ -1,7 +1,5 @@
 """Tests of the undo steps that a peer accepts from a ConfigMap on behalf of a lost peer, and those it refuses."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

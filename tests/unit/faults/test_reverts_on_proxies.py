@@ -1,7 +1,5 @@
 """Tests of the reaper's way to revert a fault in a real proxy process, which bypasses the supervisor."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

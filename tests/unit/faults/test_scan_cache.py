@@ -1,7 +1,5 @@
 """Tests that faults which end at the same time share one scan of the host's processes."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The decisions that turn the names of services into clients, destinations and nodes."""
 
-from __future__ import annotations
-
 import contextlib
 from ipaddress import ip_address
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of the stressors' helpers that need no privileges: limits of disks and open files, progress and cleanup."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

@@ -1,7 +1,5 @@
 """Tests of the undo journal: locking, compaction, recovery from a crash at any byte, and detection of corruption."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

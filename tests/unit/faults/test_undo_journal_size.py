@@ -1,7 +1,5 @@
 """Tests that the undo journal stays small, however many runs a node has had."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

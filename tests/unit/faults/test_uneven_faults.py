@@ -1,7 +1,5 @@
 """Tests of which steps can treat equal calls differently, so that one hanging check does not fail them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

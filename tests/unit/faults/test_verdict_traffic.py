@@ -1,7 +1,5 @@
 """Tests of how a step learns the destinations of its task's probes."""
 
-from __future__ import annotations
-
 import hashlib
 
 from raftchaos.common.records.record import pack

@@ -1,7 +1,5 @@
 """Tests of the leader's planning loop: only in its own term, one batch at a time, and with backoff after a refusal."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """Tests of leases between running peers: pings, rounds, pongs, failover, and expiry."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests of membership changes, which complete fully or not at all, even if the leader is lost midway."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

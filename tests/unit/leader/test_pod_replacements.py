@@ -1,7 +1,5 @@
 """Tests of `PodReplacementFinder`, which waits until there are as many pods as before."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

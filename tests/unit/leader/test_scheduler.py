@@ -1,7 +1,5 @@
 """Tests of `Scheduler`: the leader starts each due task once and promptly, also across failovers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

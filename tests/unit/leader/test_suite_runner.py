@@ -1,7 +1,5 @@
 """Tests of the rules of suite runs, as the leader applies them to the real state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of what the suite runner learns from the running system, and of the restarts that it asks for."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import replace
 

@@ -3,8 +3,6 @@
 The leader, its planner, its threads and the state machine are real. The test plays the node that runs the tasks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

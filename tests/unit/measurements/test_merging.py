@@ -1,7 +1,5 @@
 """Tests of adding up the traffic of several proxy processes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

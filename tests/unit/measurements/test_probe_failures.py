@@ -1,7 +1,5 @@
 """Tests of probe failures: their codes, their size limits, and the only test of their wording."""
 
-from __future__ import annotations
-
 from typing import Final, get_args, get_type_hints
 
 import msgspec

@@ -1,7 +1,5 @@
 """Tests of `AuditFile`: it is complete after kills, rotated and bounded, and it marks missing records as gaps."""
 
-from __future__ import annotations
-
 import errno
 import gzip
 import os

@@ -1,7 +1,5 @@
 """Tests of the log lines that a peer writes for cluster events."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

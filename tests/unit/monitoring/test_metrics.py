@@ -1,7 +1,5 @@
 """Tests of /metrics: it matches the state, has every series from the start, and is bounded."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of `PeerFanout`: broken, silent or hostile peers are reported with a reason and do not delay the query."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests of the log clock, which ignores jumps of the wall clock while tasks are unfinished."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from raftchaos.cluster.state.cluster_state import ClusterState

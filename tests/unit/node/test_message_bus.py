@@ -1,7 +1,5 @@
 """Tests of `MessageBus`: valid messages from other peers are delivered, and all others are ignored."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of which services `raftchaos init --all` leaves out, and of what it keeps of earlier files."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests of the comparison of a suite with the running system."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the outages and the failover that `raftchaos init --service` writes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of how `raftchaos init` keeps the credentials of requests out of the files that it writes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that `init` leaves out an experiment only if the cluster has really refused it."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

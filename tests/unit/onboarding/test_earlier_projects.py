@@ -1,7 +1,5 @@
 """Tests that the folder which `init --all` of a release has written keeps its meaning, and its user's changes."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

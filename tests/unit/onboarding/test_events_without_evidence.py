@@ -1,7 +1,5 @@
 """Tests of the events that `init` leaves out because they can show nothing, and of the time that the others take."""
 
-from __future__ import annotations
-
 from raftchaos.dependency_table.estimate import estimate_seconds
 from raftchaos.experiments.table_cells import FaultKind
 from raftchaos.faults.results.service_map import ServiceLink

@@ -1,7 +1,5 @@
 """Tests of the experiments that `raftchaos init` writes after a scan, and of the input that it parses."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that `raftchaos init --force` neither loses experiments nor points them at another service."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests of when `raftchaos init --service` writes a restart or a new address, and where their faults go."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the experiments that `raftchaos init --service` writes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

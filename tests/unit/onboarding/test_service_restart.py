@@ -1,7 +1,5 @@
 """Tests of the experiment that restarts a broken service, and of the consent that it needs."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

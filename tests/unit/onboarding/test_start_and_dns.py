@@ -1,7 +1,5 @@
 """Tests of when `raftchaos init --service` writes a start during an outage or a failure of DNS."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

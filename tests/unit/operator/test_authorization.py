@@ -1,7 +1,5 @@
 """Tests of how the operator records who applied an experiment, and checks that user's permissions."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

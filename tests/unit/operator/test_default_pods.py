@@ -1,7 +1,5 @@
 """Tests of what a step without a target means in a Kubernetes resource."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of how the operator applies a file of objectives, against real API servers on loopback."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

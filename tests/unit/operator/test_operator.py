@@ -1,7 +1,5 @@
 """Tests of the operator against a fake Kubernetes API server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests that the operator's policy applies however an experiment is written."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the operator's next action follows from the resource alone."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

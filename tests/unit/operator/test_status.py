@@ -1,7 +1,5 @@
 """Tests that the status of a resource mirrors its task."""
 
-from __future__ import annotations
-
 from raftchaos.common.records.record import from_plain, to_plain
 from raftchaos.experiments.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.operator.status import ResourcePhase, ResourceStatus

@@ -1,7 +1,5 @@
 """Tests that a ChaosSuite resource is confined like an experiment, and that its suite follows it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import SimpleNamespace
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Tests that the API server comes to trust the certificates of all operators."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from pathlib import Path

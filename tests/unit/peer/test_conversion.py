@@ -1,7 +1,5 @@
 """Tests the conversion of the data directories of releases before 0.4.0, and that a failed one loses nothing."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import itertools

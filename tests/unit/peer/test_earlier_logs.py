@@ -8,8 +8,6 @@ converted instead, and must lead to the same history.
 which a task ends. Each comes with the snapshots that the release took after two thirds of the log, and at its end.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import lzma

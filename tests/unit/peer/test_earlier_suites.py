@@ -4,8 +4,6 @@ A real peer of that release has written the files, and its API has given what `e
 `tests/data/writers/suites.py` has the scenario.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that an unreachable peer is not admitted, and that the suggested join command starts a reachable one."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common.errors import Refused

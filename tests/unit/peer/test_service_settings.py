@@ -1,7 +1,5 @@
 """Tests of the settings with which `raftchaos cluster` configures the service."""
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

@@ -1,7 +1,5 @@
 """Tests of a peer's shutdown: after a signal even if a thread hangs, and when a copy of its data is in use."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Tests that a peer starts its reaper first, so that leftover faults are reverted before the rest of the startup."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Tests of format versions: other versions are refused, and a stored schema cannot change without a new one."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

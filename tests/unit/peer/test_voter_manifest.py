@@ -1,7 +1,5 @@
 """The voters that `deploy/kubernetes` starts come back when their pods are replaced."""
 
-from __future__ import annotations
-
 import stat
 import subprocess
 from contextlib import closing

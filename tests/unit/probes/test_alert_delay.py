@@ -1,7 +1,5 @@
 """Tests of the delay that an `alert` probe reports, with rules that need no scraped series."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of how the `alert` probe reads rules, including those of Grafana and Thanos, in the forms of their sources."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Probes, loads and write audits apply the response baseline to the responses of a real server."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator

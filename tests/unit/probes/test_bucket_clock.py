@@ -1,7 +1,5 @@
 """Tests of the clock that assigns a start time to each traffic bucket despite clock skew."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.measurements.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketClock

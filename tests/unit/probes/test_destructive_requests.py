@@ -1,7 +1,5 @@
 """Tests of which requests appear destructive, and are therefore sent only if the user names them."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.probes.spec.destructive_requests import appears_destructive

@@ -1,7 +1,5 @@
 """Tests of the validation and redaction of logins and sequences."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

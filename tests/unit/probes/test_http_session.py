@@ -1,7 +1,5 @@
 """Tests of logins and sequences in probes, loads and write audits, against a real application."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

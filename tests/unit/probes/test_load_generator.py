@@ -1,7 +1,5 @@
 """Tests of load generation against local servers: each request is sent on schedule and accounted for."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import socket

@@ -1,7 +1,5 @@
 """Tests that a probe type needs only its declaration, and that no other module knows the types by name."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import contextlib

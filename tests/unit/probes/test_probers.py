@@ -1,7 +1,5 @@
 """Tests of probes against misbehaving local servers: each attempt ends in time and reports what it proves."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

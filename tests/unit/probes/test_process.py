@@ -1,7 +1,5 @@
 """Tests of the probe process's supervision: it starts with the first probe, is replaced, and ends when idle."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Tests that values from a response are captured, stored and inserted safely."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.parse import parse_qs

@@ -1,7 +1,5 @@
 """Responses under a fault are compared with the good responses before it."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Tests of how responses of services and monitoring systems are evaluated: as good, failed or inconclusive."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """How the segments of a watched service become its messages, requests and routes."""
 
-from __future__ import annotations
-
 import random
 import string
 import struct

@@ -1,7 +1,5 @@
 """Tests of which files and addresses an experiment may open on a node, by any path or alias."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -1,7 +1,5 @@
 """Tests of write audits against local services that lose, duplicate and delay confirmed writes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

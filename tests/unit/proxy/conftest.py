@@ -1,7 +1,5 @@
 """Fixtures that run a real proxy process between real services and clients, on free loopback ports."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

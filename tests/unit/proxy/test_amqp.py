@@ -1,7 +1,5 @@
 """Tests of the AMQP filter and of the fault `amqp_error`. System tests compare the errors with RabbitMQ's own."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

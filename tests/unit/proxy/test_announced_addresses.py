@@ -1,7 +1,5 @@
 """Tests of the addresses that a proxy gives to the clients of a Redis or Kafka cluster."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Each stream is fed to an engine in two equal halves. Buffers and caches may fill
 compares the peaks of both halves.
 """
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 from collections.abc import Callable, Sequence

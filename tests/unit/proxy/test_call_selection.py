@@ -1,7 +1,5 @@
 """Tests of the parameter `call`, which selects the same notion of a call in every protocol."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common.errors import RaftchaosError

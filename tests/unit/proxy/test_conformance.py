@@ -1,7 +1,5 @@
 """Contract tests of `proxy.control.interface.ProxyControl`, run against the in-memory fake and a real process."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that each end of a connection sees the other end close as it would without a proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Tests of connections through a real proxy process, and of the memory that each may use."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -1,7 +1,5 @@
 """Tests of the proxy's control socket: permissions, ordering of calls, and rejected requests."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """Tests of the sans-I/O engine, with a simulated clock and arbitrary chunk boundaries."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -3,8 +3,6 @@
 The statistics, and the state that a newly injected fault finds, must be the same as without the fast path.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

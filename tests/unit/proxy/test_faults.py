@@ -1,7 +1,5 @@
 """Tests of faults in a real proxy process, measured by what the client and the service received."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

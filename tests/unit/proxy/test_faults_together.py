@@ -1,7 +1,5 @@
 """Tests of combined and successive TCP faults: each respects the data that another delays, and nothing is lost."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests of the decision whether a connection that is said to be HTTP really is."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 import struct

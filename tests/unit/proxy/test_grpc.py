@@ -1,7 +1,5 @@
 """Tests of the gRPC fault in the engine, with a third-party HTTP/2 library at both ends."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of an upgrade: a new proxy process takes over the ports, and the old one keeps its connections."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Tests with clients that verify a proxy's certificate: under the `tls_handshake` fault, and with pinning."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

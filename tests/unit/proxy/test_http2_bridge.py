@@ -1,7 +1,5 @@
 """Tests of the HTTP/2 bridge against a malicious service."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -1,7 +1,5 @@
 """Tests of faults on the content of HTTP bodies: compressed bodies, and error events within streams."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import zlib

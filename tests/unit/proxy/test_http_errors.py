@@ -1,7 +1,5 @@
 """Tests of faults that answer or delay HTTP requests in place of the service, in the sans-I/O engine."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

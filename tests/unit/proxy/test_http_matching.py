@@ -1,7 +1,5 @@
 """Tests of how matchers and sticky samples select the requests that a fault affects."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.proxy.commands import Reset

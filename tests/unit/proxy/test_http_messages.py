@@ -1,7 +1,5 @@
 """Tests of faults that modify HTTP messages, in the sans-I/O engine with arbitrary chunk boundaries."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Tests of a proxy whose upstream uses TLS, as external services do."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

@@ -3,8 +3,6 @@
 Each request gets its own response, whenever a fault starts or ends.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any, get_args
 

@@ -1,7 +1,5 @@
 """Tests that only the addresses in a broker's responses are rewritten, in every version and any chunking."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that faults in a pod exempt the kubelet's probes but not the pod's clients."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.proxy.catalog import PROXY_FAULTS, proxy_fault_type

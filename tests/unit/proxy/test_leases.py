@@ -1,7 +1,5 @@
 """Tests that each of the fault table's two leases ends only its own faults."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a proxy refuses connections at its limit and serves again once connections close."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl

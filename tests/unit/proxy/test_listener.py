@@ -1,7 +1,5 @@
 """Tests of a proxy's listening socket, which can stop and resume listening without losing its port."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Tests of the bounded table in which faults keep their state per client."""
 
-from __future__ import annotations
-
 from raftchaos.proxy.toxics.lru import LruTable
 
 

@@ -1,7 +1,5 @@
 """Tests of the MongoDB filter, the address rewriter and the fault `mongodb_error`, without sockets."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Tests of injected MySQL errors: each command gets one response, in any chunking and whenever a fault starts."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -3,8 +3,6 @@
 Their exchanges are counted, and a hanging service is detected on persistent connections too.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common import limits

@@ -3,8 +3,6 @@
 Each operation counts once, with the duration and outcome that its client saw, and its name contains no values.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

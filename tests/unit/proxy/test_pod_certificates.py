@@ -1,7 +1,5 @@
 """Tests of how a peer reads certificates from a pod's volume, whose content is untrusted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of injected PostgreSQL errors: a client sees them only for its own statements, with no trace of the proxy."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

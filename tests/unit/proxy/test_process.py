@@ -1,7 +1,5 @@
 """Tests of how the main process starts, replaces and adopts the proxy process."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

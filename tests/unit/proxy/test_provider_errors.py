@@ -1,7 +1,5 @@
 """Tests of error responses in the formats of cloud and API providers."""
 
-from __future__ import annotations
-
 import json
 from typing import get_args
 from xml.etree import ElementTree

@@ -1,7 +1,5 @@
 """Tests of the JSON form of a proxy's counters, which the console and users' scripts read by key."""
 
-from __future__ import annotations
-
 import msgspec
 
 from raftchaos.proxy.results.proxy_statistics import ProxyStatistics

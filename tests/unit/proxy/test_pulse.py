@@ -1,7 +1,5 @@
 """Tests that a pulsed fault switches on and off at its scheduled times, however the timers fire."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

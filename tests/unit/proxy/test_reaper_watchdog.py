@@ -1,7 +1,5 @@
 """Tests that the proxy process keeps a reaper running while faults are active."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import json

@@ -1,7 +1,5 @@
 """Tests of the moment at which a connection is idle at the end of its redirect."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

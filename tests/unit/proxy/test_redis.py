@@ -1,7 +1,5 @@
 """Tests of injected Redis errors: each command gets its own reply, in any chunking and whenever a fault starts."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

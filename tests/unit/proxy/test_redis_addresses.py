@@ -1,7 +1,5 @@
 """Tests that only the announced addresses in Redis replies are rewritten, in any chunking."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Tests of the estimate of refused connections, which the kernel does not report individually."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -3,8 +3,6 @@
 A connection that ends at an awkward moment is not leaked, and one that fails leaves no fault active on the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

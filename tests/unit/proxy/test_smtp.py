@@ -1,7 +1,5 @@
 """Tests of faults at the calls in SMTP's dialog."""
 
-from __future__ import annotations
-
 from raftchaos.proxy.commands import UPSTREAM, Reset
 from raftchaos.proxy.results.calls import SMTP_MESSAGE_CALL
 from tests.support.proxy.engine_driver import EngineDriver, fault

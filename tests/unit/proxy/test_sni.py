@@ -1,7 +1,5 @@
 """Tests of faults that match the server name (SNI) in a client's TLS handshake, which needs no certificate."""
 
-from __future__ import annotations
-
 import ssl
 
 import pytest

@@ -3,8 +3,6 @@
 They begin, end and break like relayed data, and a newly injected fault takes effect on them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -3,8 +3,6 @@
 However the bytes are split, the server sees a client that never requested TLS.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import ssl

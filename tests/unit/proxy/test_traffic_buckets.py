@@ -1,7 +1,5 @@
 """Tests of how requests are aggregated into traffic buckets: counts, statuses, latencies and endpoint names."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that unusual HTTP messages reach the service unchanged, whichever fault is active."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

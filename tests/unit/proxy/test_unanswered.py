@@ -1,7 +1,5 @@
 """Tests that unanswered requests and connections are counted, and that their waiting time is reported."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

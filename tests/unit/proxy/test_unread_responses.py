@@ -1,7 +1,5 @@
 """Tests that a proxy which answers a client itself stops reading from it while the client does not read."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -1,7 +1,5 @@
 """Tests that a service with several addresses is reached at one that responds."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

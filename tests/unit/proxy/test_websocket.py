@@ -1,7 +1,5 @@
 """Tests of the WebSocket fault in the engine, with frames masked by a third-party library."""
 
-from __future__ import annotations
-
 import json
 import random
 from typing import Any

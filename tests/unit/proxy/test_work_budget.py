@@ -1,7 +1,5 @@
 """The work budget, on real sockets and with a simulated clock: processing a byte takes a fixed time."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator

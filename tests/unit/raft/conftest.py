@@ -1,7 +1,5 @@
 """Clusters for the tests of consensus."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -4,8 +4,6 @@ These clusters are Raft alone, so a seed takes a fraction of the time of one in 
 peers. A failing seed is the complete reproduction.
 """
 
-from __future__ import annotations
-
 import copy
 from collections import Counter
 from pathlib import Path

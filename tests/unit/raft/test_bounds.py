@@ -1,7 +1,5 @@
 """Tests that the files of a replica stay bounded, however long it runs."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from pathlib import Path

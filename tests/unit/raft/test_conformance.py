@@ -1,7 +1,5 @@
 """The contract of `ReplicatedLog`, tested on the in-memory fake and on real replicas on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

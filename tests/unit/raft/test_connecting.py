@@ -1,7 +1,5 @@
 """Tests of connection attempts that are cancelled, or that compete with unknown clients for the port."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

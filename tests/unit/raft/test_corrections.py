@@ -3,8 +3,6 @@
 In a cluster of the voters "abc", every log begins with four entries of term 0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

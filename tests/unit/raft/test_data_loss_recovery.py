@@ -1,7 +1,5 @@
 """Voters that were restored from a backup, on virtual clusters. `test_wal` shows how they notice it."""
 
-from __future__ import annotations
-
 import copy
 import logging
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Pre-vote, failover, backoff, leadership transfer and confirmed reads, on virtual clusters."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of flow control: what and how much a leader sends to voters, observers and removed peers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

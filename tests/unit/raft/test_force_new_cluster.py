@@ -1,7 +1,5 @@
 """Tests of forcing a new cluster from a single survivor, and of founding one from a saved state."""
 
-from __future__ import annotations
-
 import dataclasses
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that a peer with a full disk takes no part in Raft, and takes part again when there is space."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

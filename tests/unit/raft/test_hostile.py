@@ -1,7 +1,5 @@
 """Tests of hostile clients on the Raft port: they change nothing, are disconnected in time, and are logged once."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

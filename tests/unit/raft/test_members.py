@@ -1,7 +1,5 @@
 """Real replicas: members that join, leave, move and come back."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import random

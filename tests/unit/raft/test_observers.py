@@ -1,7 +1,5 @@
 """Tests of observers (members without a vote), on real replicas and on the in-memory fake."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The rare heartbeats of an idle cluster, and the return to the full pace, on virtual clusters."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

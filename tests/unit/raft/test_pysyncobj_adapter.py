@@ -1,7 +1,5 @@
 """The coupling to PySyncObj: its version, its private names, and the formats of its messages and entries."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import pickle

@@ -1,7 +1,5 @@
 """Tests of real replicas: restarts, snapshots, and failures of the disk, the network and the state machine."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

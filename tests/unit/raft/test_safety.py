@@ -1,7 +1,5 @@
 """Raft's guarantees under random faults. `--seeds 0-9999` runs many more seeds."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests of the Raft transport over TLS: a peer needs a certificate, and can only act as the peer that it names."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """The files of a replica: what survives a crash, what is refused, and how a restored backup is noticed."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

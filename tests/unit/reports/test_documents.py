@@ -1,7 +1,5 @@
 """Tests that HTML and Markdown show the same document, and that no text of it is interpreted as markup."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

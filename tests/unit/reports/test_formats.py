@@ -1,7 +1,5 @@
 """Tests of the choice of a report's format."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

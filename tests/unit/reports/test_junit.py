@@ -1,7 +1,5 @@
 """Tests that a JUnit parser reads the suites as they were given."""
 
-from __future__ import annotations
-
 from junitparser import Error, Failure, JUnitXml, Skipped
 
 from raftchaos.common.verdict import Verdict

@@ -1,7 +1,5 @@
 """Tests the parts of `tests/applications` that need no application: the truth, the grades and the documents."""
 
-from __future__ import annotations
-
 import ast
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """Tests of the harness of `python -m benchmarks`: what it counts, and what it makes of the results."""
 
-from __future__ import annotations
-
 import dataclasses
 import sys
 from collections.abc import Iterator

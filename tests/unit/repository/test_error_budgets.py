@@ -1,7 +1,5 @@
 """Tests that the mistakes of all cases add up, also across workers and repeated runs."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A fault type declares its own traits, so no other module may list fault types or compare a type with a name."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from importlib.util import find_spec

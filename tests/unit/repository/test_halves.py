@@ -3,8 +3,6 @@
 `make lint` checks the same for raftchaos itself, and `tests/halves` really deletes each half.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of the clock that the event loops of all unit tests have."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

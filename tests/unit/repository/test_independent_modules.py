@@ -1,7 +1,5 @@
 """No module imports a test module or a `conftest.py`. Shared test code belongs in `tests/support`."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The rules about the packages that the import rules of `setup.cfg` cannot express."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests that a resource leak fails the test that caused it, and no other."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl

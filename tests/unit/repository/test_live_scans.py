@@ -1,7 +1,5 @@
 """Tests of the limit of one scan for each core."""
 
-from __future__ import annotations
-
 import signal
 import threading
 import uuid

@@ -1,7 +1,5 @@
 """Tests that the mutants of `tests/mutants` change what they are meant to, and leave valid code."""
 
-from __future__ import annotations
-
 import ast
 import functools
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of the plugin that keeps tests on loopback."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that the product names a reason by its type, so that no copy of its code can become outdated."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import pkgutil

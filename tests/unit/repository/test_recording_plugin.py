@@ -1,7 +1,5 @@
 """A live scan leaves its recording behind only if its test fails."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

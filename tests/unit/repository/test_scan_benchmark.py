@@ -1,7 +1,5 @@
 """Tests of the comparison with which `benchmarks/scan.py` passes or fails."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from benchmarks.scan import ROWS

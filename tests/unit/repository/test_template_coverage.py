@@ -1,7 +1,5 @@
 """Tests that every template is run against a service that must fail it, and against one that must pass it."""
 
-from __future__ import annotations
-
 from raftchaos.experiments import scenarios
 from raftchaos.experiments.spec.templates import TEMPLATES
 from tests.support.paths import REPOSITORY_ROOT

@@ -1,7 +1,5 @@
 """A term is defined once: in the glossary, or in italics in a docstring of the one package that uses it."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Tests of the polling function that the system tests share."""
 
-from __future__ import annotations
-
 import contextlib
 import urllib.error
 import urllib.request

@@ -1,7 +1,5 @@
 """Tests of the wording of every reason. Other tests assert codes and facts."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 import pytest

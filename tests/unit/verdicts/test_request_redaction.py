@@ -1,7 +1,5 @@
 """Tests that the view of a task shows no credential of a login or a sequence of requests."""
 
-from __future__ import annotations
-
 from raftchaos.common.schema.secrets import redact_secrets
 from raftchaos.common.schema.validator import parse_model_or_raise
 from raftchaos.probes.catalog.base import find_hosts

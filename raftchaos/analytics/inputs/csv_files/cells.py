@@ -1,7 +1,5 @@
 """The types that the parsers of columns share."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 

@@ -4,8 +4,6 @@ The *digit mask* of a cell is its text with each digit but 0 replaced by 1. A co
 is, and all cells of one mask have the same notation, so each mask is analyzed only once.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 import re

@@ -1,7 +1,5 @@
 """Makes the series of a CSV file: one for each column of numbers, and for each label if the rows have labels."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import re

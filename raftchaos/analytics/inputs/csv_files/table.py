@@ -3,8 +3,6 @@
 A row of data is one with a time. A file has several tables if its header recurs, as when exports were concatenated.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import itertools

@@ -3,13 +3,13 @@
 A time without a zone is taken as UTC. The time of day is split off first, so that each date is parsed only once.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 import re
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
+
+lazy from dateutil import parser
 
 from raftchaos.analytics.inputs.csv_files.cells import CellError, Column, DateOrder, Notation
 from raftchaos.analytics.inputs.csv_files.numbers import is_number, parse_numbers, proven_mark
@@ -193,8 +193,6 @@ def _midnight(date: str, order: DateOrder, *, is_given: bool) -> float:
 
 @functools.lru_cache(maxsize=1)
 def _midnight_with_month_name(date: str) -> float:
-    from dateutil import parser
-
     # The parser takes a missing part from the default, so two defaults reveal a missing year. Both are leap years.
     results = {parser.parse(date, default=datetime(year, 1, 1, tzinfo=UTC), ignoretz=True) for year in (2000, 2004)}
     if len(results) > 1 or not re.search(_MONTH, date):

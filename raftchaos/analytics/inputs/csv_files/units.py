@@ -1,7 +1,5 @@
 """Converts between the units in which Grafana's formatted data shows the values of one series."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import Final

@@ -5,8 +5,6 @@ CA. `SignWith` makes the new CA the signer once every node trusts it. `DropAutho
 has a new certificate.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Handlers for the autopilot's settings and for its record of changes. `nodes` removes and readmits nodes."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftchaos.cluster.state import results

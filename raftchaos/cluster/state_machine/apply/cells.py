@@ -4,8 +4,6 @@ A cell's outcome follows from the report of its task, which exists only once the
 merely notes it in its cell. The leader then collects the report, and proposes the cell's new history.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftchaos.cluster.state import results

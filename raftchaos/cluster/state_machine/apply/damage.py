@@ -1,7 +1,5 @@
 """Handlers that remember what tasks have left broken, until a later task or the user finds it repaired."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from raftchaos.cluster.state.damage import MAX_DAMAGE_BYTES, Damage, StoredDamage, short_name

@@ -5,8 +5,6 @@ whose results differ between releases. They refuse a bad command instead of rais
 every replica in turn.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -3,8 +3,6 @@
 No fault starts until all halts have been lifted.
 """
 
-from __future__ import annotations
-
 from raftchaos.cluster.state import results, run_reasons
 from raftchaos.cluster.state.cluster_state import HaltRecord
 from raftchaos.cluster.state.results import CommandResult

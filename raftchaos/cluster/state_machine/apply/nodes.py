@@ -7,8 +7,6 @@ An *incident* is a restart, failure or degraded period of a node. Recent inciden
 a service was unhealthy.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Handlers for the commands about objectives. An objective's owner is the API caller that last saved it."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftchaos.analytics.resources.catalog import Catalog

@@ -8,8 +8,6 @@ Applying a command enqueues its notices. The leader delivers each notice, and th
 is therefore delivered at least once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Handlers for a task's redirects. Their runs are granted and reported like all others (see `runs`)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -4,8 +4,6 @@ A record is deleted only when the run's node confirms the revert, by a report or
 operator can dismiss a record. It is then kept, so that its faults are never taken for reverted.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -7,8 +7,6 @@ includes the run's effects. A planned run that cannot take place is *skipped*.
 `Task.targets` holds the names of nodes. The `targets` of a run are what its faults affect there, such as proxies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

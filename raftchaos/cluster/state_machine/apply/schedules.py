@@ -4,8 +4,6 @@ Each firing either starts a task or records why none was started. A schedule's o
 or resumed it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Final

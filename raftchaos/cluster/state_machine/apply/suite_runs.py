@@ -6,8 +6,6 @@ each attempt once, and no task after a stop, outside the time window, or without
 A run that ends early is first *stopped*, and finishes once the result of its last task has been recorded.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace

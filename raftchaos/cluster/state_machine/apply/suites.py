@@ -1,7 +1,5 @@
 """Handlers for saved suites and their schedules. They follow the rules of `schedules`, and share its functions."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftchaos.cluster.admission import admission, suite_space

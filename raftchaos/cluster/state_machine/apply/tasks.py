@@ -7,8 +7,6 @@ with which it will end is stored in `Task.final_status`. The task *finishes* onc
 and the leader has proposed its verdict.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace

@@ -3,10 +3,8 @@
 The previous state is never modified. Each of its dicts is copied when the command first changes that dict.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -88,41 +86,54 @@ class CopyOnWriteDict[K, V](Mapping[K, V]):
         return self._items
 
 
+class _Table[K, V]:
+    """A table of a transaction. It is created on first use, since most commands need only one or two."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, transaction: Transaction, owner: type) -> CopyOnWriteDict[K, V]:
+        table: CopyOnWriteDict[K, V] = CopyOnWriteDict(getattr(transaction.base, self._name))
+        transaction._tables[self._name] = table
+        setattr(transaction, self._name, table)  # From now on, this attribute hides the descriptor.
+        return table
+
+
 class Transaction:
     """The changes of one command. `base` is the state before the command, and `commit` returns the new state.
 
-    The `CopyOnWriteDict` attributes are called *tables*. Each wraps the dict of the same name in `ClusterState`.
+    Each *table* is a `CopyOnWriteDict` that wraps the dict of the same name in `ClusterState`.
     """
 
-    nodes: CopyOnWriteDict[str, Node]
-    tasks: CopyOnWriteDict[str, Task]
-    runs: CopyOnWriteDict[RunId, Run]
-    task_revisions: CopyOnWriteDict[str, int]
+    nodes = _Table[str, Node]()
+    tasks = _Table[str, Task]()
+    runs = _Table[RunId, Run]()
+    task_revisions = _Table[str, int]()
     """For each unfinished task, the log index of its last change."""
-    finished_tasks: CopyOnWriteDict[str, bytes]
+    finished_tasks = _Table[str, bytes]()
     """The encoded summaries of finished tasks."""
-    retired_task_hashes: CopyOnWriteDict[bytes, None]
+    retired_task_hashes = _Table[bytes, None]()
     """The hashed IDs of the tasks that were evicted from `finished_tasks`."""
-    unreverted_runs: CopyOnWriteDict[RunId, UnrevertedRun]
+    unreverted_runs = _Table[RunId, UnrevertedRun]()
     """The runs that have ended without a confirmed revert."""
-    halts: CopyOnWriteDict[str, HaltRecord]
+    halts = _Table[str, HaltRecord]()
     """The emergency stops that are in effect."""
-    lifted_halts: CopyOnWriteDict[str, None]
+    lifted_halts = _Table[str, None]()
     """The IDs of recently lifted halts."""
-    outcome_counts: CopyOnWriteDict[str, int]
+    outcome_counts = _Table[str, int]()
     """The number of finished tasks for each combination of outcome and coordination mode."""
-    notices: CopyOnWriteDict[str, Notice]
+    notices = _Table[str, Notice]()
     """The notifications that have yet to be delivered."""
-    schedules: CopyOnWriteDict[str, Schedule]
-    freezes: CopyOnWriteDict[str, Freeze]
+    schedules = _Table[str, Schedule]()
+    freezes = _Table[str, Freeze]()
     """The periods during which no task is accepted."""
-    objectives: CopyOnWriteDict[str, StoredObjective]
-    catalogs: CopyOnWriteDict[str, Catalog]
-    cells: CopyOnWriteDict[CellKey, StoredCell]
-    damage: CopyOnWriteDict[DamageKey, StoredDamage]
-    suites: CopyOnWriteDict[str, SavedSuite]
-    suite_runs: CopyOnWriteDict[str, SuiteRun]
-    finished_suite_runs: CopyOnWriteDict[str, SuiteRun]
+    objectives = _Table[str, StoredObjective]()
+    catalogs = _Table[str, Catalog]()
+    cells = _Table[CellKey, StoredCell]()
+    damage = _Table[DamageKey, StoredDamage]()
+    suites = _Table[str, SavedSuite]()
+    suite_runs = _Table[str, SuiteRun]()
+    finished_suite_runs = _Table[str, SuiteRun]()
 
     def __init__(self, base: ClusterState, context: EntryContext) -> None:
         self.base = base
@@ -134,16 +145,6 @@ class Transaction:
         """The term, the name of its leader, and the time at which that leader announced itself."""
         self.events: list[Event] = []
         self._tables: dict[str, CopyOnWriteDict[Any, Any]] = {}
-
-    if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would accept any attribute name.
-
-        def __getattr__(self, name):
-            """Create a table on first use, since most commands need only one or two."""
-            if name not in TABLE_NAMES:
-                raise AttributeError(name)
-            table = self._tables[name] = CopyOnWriteDict(getattr(self.base, name))
-            setattr(self, name, table)
-            return table
 
     def emit(self, kind: EventType, data: dict[str, Any], *, task: str = "", run: str = "", node: str = "") -> None:
         """Record an event of this command. If the command has a caller, it is added to the event's data as `by`."""
@@ -247,9 +248,3 @@ class Transaction:
         if run.effects:
             data["effects"] = [dict(effect) for effect in run.effects]
         self.emit(EventType.RUN_STATUS, data, task=run.id.task, run=str(run.id), node=run.node)
-
-
-TABLE_NAMES: Final = frozenset(
-    name for name, kind in Transaction.__annotations__.items() if kind.startswith(CopyOnWriteDict.__name__)
-)
-"""The attribute names of the tables of `Transaction`."""

@@ -4,8 +4,6 @@ The *cause* of a transition is the command that triggers it, identified by the c
 `docs/reference/statuses.md` is generated from the tables.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from raftchaos.cluster.state.runs import LIVE_RUN_STATUSES

@@ -9,8 +9,6 @@ The worker calls `start` once, `work` repeatedly, and finally `stop`. Parameters
 - `faketime` runs a command with a shifted clock.
 """
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Mapping
 from typing import Any, Protocol

@@ -3,8 +3,6 @@
 It runs stress-ng if it is installed, and otherwise forks processes that run a busy loop.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from typing import Any, Final

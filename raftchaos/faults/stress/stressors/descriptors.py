@@ -1,7 +1,5 @@
 """The stressor that uses up the host's file descriptors."""
 
-from __future__ import annotations
-
 import os
 import resource
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 It runs stress-ng if it is installed, and otherwise forks processes that do the I/O.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Mapping

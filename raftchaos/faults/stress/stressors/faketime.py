@@ -4,8 +4,6 @@ It also counts the processes that see the shifted clock. A process sees that clo
 library. Having loaded libfaketime is not enough, because Go programs may load it and still call the kernel directly.
 """
 
-from __future__ import annotations
-
 import functools
 import mmap
 import os

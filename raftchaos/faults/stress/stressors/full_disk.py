@@ -5,8 +5,6 @@ for root, and some file systems only estimate it. The disk therefore counts as f
 itself fails.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import time

@@ -3,8 +3,6 @@
 Its method `work` is called repeatedly, and returns the seconds until the next call.
 """
 
-from __future__ import annotations
-
 import contextlib
 import mmap
 import os

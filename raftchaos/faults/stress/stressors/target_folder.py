@@ -1,7 +1,5 @@
 """The folder in which a stressor uses a disk."""
 
-from __future__ import annotations
-
 import os
 
 from raftchaos.faults.stress.stressors import StressorError

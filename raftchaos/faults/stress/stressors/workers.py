@@ -3,8 +3,6 @@
 The kernel kills the subprocesses when the worker exits, for whatever reason.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

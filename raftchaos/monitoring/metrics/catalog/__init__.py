@@ -8,8 +8,6 @@ subject. To add a metric, declare it in the module for its subject, and compute 
 `/metrics` both agree with the catalog.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.monitoring.metrics.catalog import (

@@ -3,8 +3,6 @@
 An insight is *due* once the time that it predicts has passed, so that it can be compared with the actual value.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final
 

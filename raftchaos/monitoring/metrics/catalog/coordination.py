@@ -3,8 +3,6 @@
 A *drained* node gets no new work.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.cluster.state.registry import NodeStatus

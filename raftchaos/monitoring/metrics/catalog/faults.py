@@ -3,8 +3,6 @@
 A periodic *drift check* compares the undo journal with the faults that are actually active on the machine.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.cluster.state.unconfirmed import UnconfirmedStatus

@@ -3,8 +3,6 @@
 An *operation* is a kind of database or broker request that passes through a proxy, such as `GET` or `update orders`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field

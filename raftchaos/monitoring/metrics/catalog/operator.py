@@ -1,7 +1,5 @@
 """Metrics of the Kubernetes operator. Only the operator's process exports them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common import errors

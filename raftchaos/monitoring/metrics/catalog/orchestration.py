@@ -3,8 +3,6 @@
 Some metric names call a task an *orchestration*.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.cluster.admission.estimate import StepStatus

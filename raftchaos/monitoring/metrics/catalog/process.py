@@ -1,7 +1,5 @@
 """Metrics about the resource usage of the processes of a peer."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel, Metric

@@ -3,8 +3,6 @@
 They cover the quorum, the log, latencies, and the hash of the replicated state.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel, Metric

@@ -1,7 +1,5 @@
 """Metrics about the delivery of notifications, and about lines that could not be written to the audit trail."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common import limits

@@ -3,8 +3,6 @@
 One process runs all proxies of a node. The counters reset to zero whenever that process restarts.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.measurements.traffic_totals import PROTOCOLS, STATUSES

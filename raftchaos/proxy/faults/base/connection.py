@@ -1,7 +1,5 @@
 """The base classes of faults that affect whole connections, or the bytes of single calls, in any protocol."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The base classes of faults that affect single HTTP requests."""
 
-from __future__ import annotations
-
 from typing import ClassVar, Final
 
 from raftchaos.proxy.calls.call import CallDescription

@@ -1,7 +1,5 @@
 """The base classes of faults that edit HTTP requests or responses in transit."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from typing import Any, ClassVar, NamedTuple

@@ -1,7 +1,5 @@
 """The base classes of faults that answer the requests of a protocol such as Redis with a real server's errors."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from typing import Any, ClassVar, Final
 

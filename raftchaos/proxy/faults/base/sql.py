@@ -1,7 +1,5 @@
 """The base class of faults that refuse SQL statements."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

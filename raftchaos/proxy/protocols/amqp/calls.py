@@ -4,8 +4,6 @@ The reply to a publish is its confirm. Two kinds of call consist of a reply alon
 `basic.consume`, and an acknowledgment, with which the client answers a delivery.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from typing import Final

@@ -5,8 +5,6 @@ by these *tags* (https://www.rabbitmq.com/docs/confirms). Once a fault has kept 
 counts differ until the channel closes, so every later confirm has to be renumbered.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field

@@ -7,12 +7,10 @@ A *table* is a map of arguments or properties. The proxy needs only a few entrie
 stay encoded. Whether their other entries are valid is for the broker to decide.
 """
 
-from __future__ import annotations
-
 import functools
 import struct
 from collections.abc import Iterator
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from pamqp import commands, constants, decode
 from pamqp.base import Frame as Method
@@ -42,8 +40,6 @@ _TYPES_WITH_LENGTH: Final = (b"A", b"F", b"S", b"x")
 """The types of the values in a table that begin with their length: array, table, string and bytes."""
 _TRUE: Final = b"t\1"
 _DECODING_ERRORS: Final = (ValueError, struct.error, ArithmeticError, LookupError, OSError)
-
-MethodT = TypeVar("MethodT", bound=Method)
 
 
 class Fragment(NamedTuple):
@@ -75,7 +71,7 @@ class Fragment(NamedTuple):
             raise ProtocolError
         return self.data[_METHOD_INDEX.stop : -1]
 
-    def decode(self, method_class: type[MethodT]) -> MethodT:
+    def decode[MethodT: Method](self, method_class: type[MethodT]) -> MethodT:
         """Return the method in this fragment, whose class the caller has taken from `method_class`.
 
         An argument that is a table is not decoded, and must not be used.

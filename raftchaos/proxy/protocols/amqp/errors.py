@@ -1,7 +1,5 @@
 """The methods with which RabbitMQ 4.2 reports the events that faults imitate."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from pamqp.base import Frame as Method

@@ -6,8 +6,6 @@ An error must have its real consequences, so the filter also tells the broker: i
 connection or channel, which requeues the unacknowledged deliveries, and it cancels a consumer there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final

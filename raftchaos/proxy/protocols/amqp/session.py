@@ -3,8 +3,6 @@
 The state is kept even without a fault, because none of it can be recovered when a fault starts later.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from pamqp import commands

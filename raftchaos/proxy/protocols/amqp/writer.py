@@ -4,8 +4,6 @@ Nothing may be inserted into a frame, and no method may come between a method an
 channel (AMQP 0-9-1, 4.2.6). An inserted frame therefore waits for the next position at which it is allowed.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 

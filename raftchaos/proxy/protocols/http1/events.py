@@ -4,8 +4,6 @@ An *event* is a server-sent event (https://html.spec.whatwg.org/multipage/server
 stream of JSON lines (https://jsonlines.org).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -10,8 +10,6 @@ If the connection uses another protocol, the inherited attribute `non_http_count
 which faults report that they skipped the connection. `_filter` then holds that protocol's filter, if there is one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command

@@ -9,8 +9,6 @@ upgrades. Faults report the requests that they miss because parsing has stopped 
 reason.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from typing import Final

@@ -10,8 +10,6 @@ On an opaque connection, the opaque timer estimates response times from the traf
 they cannot affect in named *counters*, such as `skipped_redis`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final

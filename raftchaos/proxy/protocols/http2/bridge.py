@@ -5,8 +5,6 @@ The endpoint and the rest of the proxy see an HTTP/1.1 connection. HTTP/1.1 clie
 all HTTP faults apply.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from typing import Any, Final, cast

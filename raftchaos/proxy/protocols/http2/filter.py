@@ -12,8 +12,6 @@ UPSTREAM (0) is the direction from the client to the server, and DOWNSTREAM (1) 
 reverses a direction. Methods append commands, such as "send these bytes", to the list `out`.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Sequence
 from typing import Final

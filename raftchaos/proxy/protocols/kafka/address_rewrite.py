@@ -7,8 +7,6 @@ Fetch responses may list new partition leaders at their very end, in the *tail*,
 ApiVersions responses are also changed, so that they offer only the versions that the proxy can decode.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

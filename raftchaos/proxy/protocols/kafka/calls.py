@@ -1,7 +1,5 @@
 """Describes Kafka requests as calls."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Final
 

@@ -7,8 +7,6 @@ Decoding and then encoding reproduces the original bytes, including unknown tagg
 before the end of a message, so that the rest of the message does not have to be buffered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 

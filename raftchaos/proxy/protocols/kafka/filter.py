@@ -6,8 +6,6 @@ Brokers respond in the order of the requests (https://kafka.apache.org/protocol#
 therefore sent only after the responses to all earlier requests.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import deque
 from collections.abc import Callable, Iterator

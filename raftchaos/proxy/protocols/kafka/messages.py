@@ -5,8 +5,6 @@ below, `F(name, kind, since, until)` defines a field that exists from version `s
 number, the field is an integer of that many bytes. An `until` of 99 means that all later versions have the field.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from functools import cache

@@ -3,8 +3,6 @@
 The requests need no parsing: no user's data is at the top level of a reply, so its fields identify a reply to hello.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from typing import Final

@@ -3,8 +3,6 @@
 See https://www.mongodb.com/docs/manual/reference/command/.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re

@@ -4,8 +4,6 @@ The *body* is the document that holds a command or its reply. BSON is handled by
 optional and is imported on first use.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import re
@@ -13,6 +11,8 @@ import struct
 import zlib
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
+
+lazy import bson
 
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.results.coverage import MissCause
@@ -220,14 +220,13 @@ class _Bson(NamedTuple):
 @functools.cache
 def _import_bson() -> _Bson | None:
     try:
-        import bson
+        # With these options, every value that a server accepts can be decoded.
+        options: bson.CodecOptions[dict[str, Any]] = bson.CodecOptions(
+            unicode_decode_error_handler="replace", datetime_conversion=bson.DatetimeConversion.DATETIME_MS
+        )
     except ImportError:
         log.warning("cannot read MongoDB's protocol: %s", MISSING_BSON)
         return None
-    # With these options, every value that a server accepts can be decoded.
-    options: bson.CodecOptions[dict[str, Any]] = bson.CodecOptions(
-        unicode_decode_error_handler="replace", datetime_conversion=bson.DatetimeConversion.DATETIME_MS
-    )
     errors = (bson.errors.BSONError, RecursionError, ValueError, OverflowError, struct.error)
     return _Bson(functools.partial(bson.decode_iter, codec_options=options), bson.encode, errors)
 

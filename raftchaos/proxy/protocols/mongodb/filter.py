@@ -8,8 +8,6 @@ every ten seconds. When a toxic begins or ceases to change hellos, the filter in
 https://specifications.readthedocs.io/en/latest/server-discovery-and-monitoring/server-monitoring/.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import ClassVar, Final, NamedTuple

@@ -4,8 +4,6 @@ The arguments are those for SQL, in `raftchaos.proxy.protocols.sql_parser.idempo
 commands counts the documents that it has changed. See https://www.mongodb.com/docs/manual/reference/operator/update/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -3,8 +3,6 @@
 See https://www.mongodb.com/docs/manual/reference/operator/update/.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from typing import Any, Final

@@ -4,8 +4,6 @@ A call is the login, a query, the execution of a prepared statement, or a comman
 commands without waiting, as MariaDB's do with a batch, and the server answers them in order.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ https://dev.mysql.com/doc/dev/mysql-server/latest/PAGE_PROTOCOL.html and
 https://mariadb.com/kb/en/clientserver-protocol/.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import Enum, auto
 from typing import Final, NamedTuple

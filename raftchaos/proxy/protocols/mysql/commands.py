@@ -1,7 +1,5 @@
 """Matches the commands of a MySQL connection with the starts of their responses, without changing either."""
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from typing import Final, NamedTuple

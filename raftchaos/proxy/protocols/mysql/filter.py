@@ -7,8 +7,6 @@ it has added, even if the client sends several commands without waiting.
 Methods do no I/O: they append instructions, such as "send these bytes", to the list `out`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reads the parameters of a COM_STMT_EXECUTE, which are in MySQL's binary format."""
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

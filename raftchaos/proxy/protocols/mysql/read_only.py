@@ -9,8 +9,6 @@ refused only what its keywords reveal. One that outlasts the fault has written n
 isolation level and savepoints.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Sequence

@@ -11,8 +11,6 @@ After an error, the server skips all messages up to the next Sync. See
 https://www.postgresql.org/docs/current/protocol-flow.html.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Iterator, Mapping

@@ -7,8 +7,6 @@ https://www.postgresql.org/docs/current/protocol-message-formats.html.
 The *frontend* is the client, and the *backend* is the server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

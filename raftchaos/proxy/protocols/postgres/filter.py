@@ -10,8 +10,6 @@ The *frontend* is the client, and the *backend* is the server. Methods do no I/O
 these bytes", to the list `out`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import ClassVar, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Reads the parameters of a Bind message, in the text format and in the binary format."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re

@@ -10,8 +10,6 @@ The added statements become part of the text of a Query, and are messages of the
 client does not see their replies. See https://www.postgresql.org/docs/current/protocol-flow.html.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Sequence

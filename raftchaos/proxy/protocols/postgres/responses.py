@@ -1,7 +1,5 @@
 """Finds the ends of PostgreSQL's responses, and their errors, without parsing their rows."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -11,8 +11,6 @@ replies with commands, and changes only two kinds of replies:
 The rewriter finds the addresses with regular expressions, so it never builds a parsed copy of a reply.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Classifies Redis commands, and describes them as calls. See https://redis.io/docs/latest/commands/."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

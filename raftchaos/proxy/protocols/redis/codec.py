@@ -5,8 +5,6 @@ read only the length fields and the first two words of each command, so large va
 They yield fragments of commands and replies.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

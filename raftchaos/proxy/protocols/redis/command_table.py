@@ -4,8 +4,6 @@ The server is the authority: its reply to COMMAND lists them for its own version
 https://redis.io/docs/latest/commands/command/. `BUILT_IN_TABLE` is used where the server cannot be asked.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from enum import Flag, auto

@@ -11,8 +11,6 @@ client's commands until the answer has arrived.
 Methods do no I/O: they append instructions, such as "send these bytes", to the list `out`.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Sequence

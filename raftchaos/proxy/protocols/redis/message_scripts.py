@@ -5,8 +5,6 @@ move or finish a job that they have taken, and a rate limiter trims its list. Cl
 its SHA-1 digest, on any connection, so the whole process shares what it has learned.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from typing import Final

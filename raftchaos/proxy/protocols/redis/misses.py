@@ -1,7 +1,5 @@
 """Forges a cache miss by asking for a key that does not exist, so that the server chooses the form of the reply."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads the results of calls from Redis replies. Those of a transaction arrive only with the reply to EXEC."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from raftchaos.common import limits

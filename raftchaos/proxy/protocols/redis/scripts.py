@@ -7,8 +7,6 @@ resulting error. See https://redis.io/docs/latest/develop/programmability/#read-
 The variants are stricter than a replica in one respect: they also reject PUBLISH, SPUBLISH and PFCOUNT.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -5,8 +5,6 @@ rule of one reply per command. A command such as SUBSCRIBE gets one *confirmatio
 published message looks like a reply. See https://redis.io/docs/latest/develop/pubsub/.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The hooks, beyond `Toxic.refuse`, through which the Redis filter consults a fault."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

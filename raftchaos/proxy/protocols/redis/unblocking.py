@@ -6,8 +6,6 @@ half-closes its connection to the server, and keeps relaying replies until the s
 command that has no reply by then gets the error.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 UNBLOCKED_REPLY: Final = (

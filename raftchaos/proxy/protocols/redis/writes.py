@@ -1,7 +1,5 @@
 """Reads what a Redis command writes, and how many entries it has changed according to its reply."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import time

@@ -1,7 +1,5 @@
 """Helpers for sqlglot's syntax trees: the values that a client supplies, and the tables to which columns belong."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ also accepts the functions of all others. The names are those in the catalogs of
 queries commonly use, together with some of later versions, of MySQL 8, and of PostgreSQL's own extensions.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _IN_BOTH: Final = frozenset(

@@ -16,8 +16,6 @@ Some verdicts of "no" hold only if the repetition changes a row, as with `ON CON
 unknown. They are given only where the reply counts those rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ into the text. The servers' default quoting rules are assumed: a backslash escap
 within `E'...'`.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Sequence

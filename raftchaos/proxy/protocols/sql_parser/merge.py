@@ -1,7 +1,5 @@
 """Rewrites a simple MERGE as the upsert that has the same effect, so that one analysis serves both."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from sqlglot import exp

@@ -1,7 +1,5 @@
 """Fills the templates of a query's statements with the values of one call, and combines them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 The limits count characters, tokens and nodes instead of seconds, so that the result does not depend on the load.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 import re

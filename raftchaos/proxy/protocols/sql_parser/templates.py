@@ -1,7 +1,5 @@
 """Derives the facts of a statement from its shape. A *template* has them all, with slots in place of the values."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import logging

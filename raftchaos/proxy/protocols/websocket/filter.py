@@ -4,8 +4,6 @@ A *slice* is a sequence of consecutive bytes of one frame. Methods do no I/O: th
 bytes", to the list `out`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftchaos.proxy.commands import Command

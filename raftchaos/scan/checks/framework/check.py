@@ -3,12 +3,10 @@
 A check consists of pure functions. The engine runs its trials, reproduces its weaknesses, and accounts for its cases.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from raftchaos.common.records.record import Record
 from raftchaos.proxy.results.calls import Call
@@ -28,9 +26,6 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.results.scan_result import Damage, Dependency, Description, Finding
 
 log = logging.getLogger(__name__)
-
-_Result = TypeVar("_Result")
-_Fallback = TypeVar("_Fallback")
 
 
 class Evidence(Record, frozen=True, tag_field="code", tag=True):
@@ -200,7 +195,9 @@ class CheckErrors:
     def __init__(self) -> None:
         self.failed_checks: set[str] = set()
 
-    def call(self, check: BaseCheck, function: Callable[[], _Result], fallback: _Fallback) -> _Result | _Fallback:
+    def call[ResultT, FallbackT](
+        self, check: BaseCheck, function: Callable[[], ResultT], fallback: FallbackT
+    ) -> ResultT | FallbackT:
         """Run code of a check, and return `fallback` if it raises. The first exception of each check is logged."""
         try:
             return function()

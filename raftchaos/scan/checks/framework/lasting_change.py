@@ -1,7 +1,5 @@
 """The rule and the words that all checks share for a service which has not returned to normal after a fault."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

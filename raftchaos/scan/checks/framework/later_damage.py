@@ -7,8 +7,6 @@ so. Only two things are weaknesses:
 - Accepted work has vanished. It was not done, has left no new value, and is in no broker.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 

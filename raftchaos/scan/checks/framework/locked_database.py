@@ -4,8 +4,6 @@ That happens to a transaction that has read before it writes, and to any without
 shows that a transaction does not wait. The service may never have two writers, so only a real second request counts.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 

@@ -12,8 +12,6 @@ nor the ranking of the anomalies may change. It names the most telling anomaly:
 Without any anomaly, it ends with `server_error`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The title, the text and the fix of a race. "The first" is the request that was held."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads from the trace of a race whether its requests have met, and why one has failed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from http import HTTPStatus
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds the checks: the modules of `raftchaos.scan.checks`, those of installed packages, and files of the user."""
 
-from __future__ import annotations
-
 import dataclasses
 import importlib
 import importlib.util

@@ -1,7 +1,5 @@
 """The parts that all checks of several requests share: their evidence, their weaknesses and their notes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final

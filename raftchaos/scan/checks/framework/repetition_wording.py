@@ -1,7 +1,5 @@
 """The wording of the anomalies of a race, a retry or a redelivery."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ The rows are read after each transaction. Meanwhile, every step that would chang
 supervisor. So the reading shows that one transaction, and the service never finds the file locked by the scan.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

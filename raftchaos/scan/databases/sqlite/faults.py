@@ -6,8 +6,6 @@ background, but another writer may still slip in between. The fault is therefore
 it has met another transaction, and the trial does not count.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Hashable
 from enum import Enum, auto

@@ -3,8 +3,6 @@
 A connection lasts for one reading only. An open one would keep the service from removing its WAL at its last close.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import operator

@@ -1,13 +1,11 @@
 """The SQLite databases of a service, and the session that shows them as dependencies beside the proxies."""
 
-from __future__ import annotations
-
 import bisect
 import importlib.util
 import itertools
 import os
 from collections.abc import Callable, Collection, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -21,9 +19,7 @@ from raftchaos.scan.model.sqlite import HOLD_FAULT, selector_of_transaction
 from raftchaos.scan.model.trace import Trace, TrialFault
 from raftchaos.scan.proxies.session import ScanEnded, ScanSession
 from raftchaos.scan.proxies.tracer import now
-
-if TYPE_CHECKING:
-    from raftchaos.scan.databases.sqlite.database import SqliteDatabase
+lazy from raftchaos.scan.databases.sqlite.database import SqliteDatabase
 
 _MAX_DATABASES: Final = 16
 """The number of SQLite files whose rows are kept in memory.
@@ -124,8 +120,6 @@ class SqliteDatabases:
             is_new = self.is_following and event.step is SqliteStep.LOCK and path not in self._ignored_paths
             if not is_new or not self._has_room():
                 return None
-            from raftchaos.scan.databases.sqlite.database import SqliteDatabase  # See `can_read_sqlite`.
-
             name = self._name_of(path)
             self._databases[path] = SqliteDatabase(
                 name, path, self.calls, lambda: self.has_lease(), lambda write: (name, write) in self.background_calls()

@@ -1,7 +1,5 @@
 """Tells the threads that only write in the background, such as a heartbeat's, from those that serve requests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import Final

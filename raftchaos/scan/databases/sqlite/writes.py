@@ -4,8 +4,6 @@ There is one write for each table and operation, such as `UPDATE orders`. It dif
 rows cannot show: it has no condition, a sum looks like a value that was set, and an unchanged column is missing.
 """
 
-from __future__ import annotations
-
 import hashlib
 import secrets
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The differences between a run and its baseline. They contain no private values, so a report may show them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from enum import StrEnum
 

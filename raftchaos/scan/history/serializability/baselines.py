@@ -8,8 +8,6 @@ The invariant concerns the lasting work of the requests. That excludes the write
 requests, rows that expire or are deleted again, and keys that are set in Redis beside a database.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

@@ -10,8 +10,6 @@
 Each check then selects the kinds of anomaly that are weaknesses in its trials.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cached_property
 from typing import Final

@@ -3,8 +3,6 @@
 A count is negative if rows are deleted or a counter is decremented. "More" and "less" then concern its magnitude.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raftchaos.proxy.results.calls import WriteOperation

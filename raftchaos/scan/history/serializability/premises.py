@@ -4,8 +4,6 @@ A false finding costs more than a missed one. So a premise is in doubt as soon a
 same trace, however unlikely that is. The docstring of each exception names a scan recording that needs it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

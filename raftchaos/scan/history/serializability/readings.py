@@ -10,8 +10,6 @@ A number matches if either its change or its final value does, since a request m
 on the right are too coarse to show that two effects are equal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final

@@ -5,8 +5,6 @@ copies of a request have succeeded, the held one counts as having repeated the u
 That is harmless where a second copy in sequence changes nothing either, or where the held one then tries again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

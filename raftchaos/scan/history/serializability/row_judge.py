@@ -14,8 +14,6 @@ service sets, since they have only its digest. Of new rows, they are compared on
 they know more than the rows, such as who has written what, and after which read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 

@@ -4,8 +4,6 @@ The trace has the conditions of an update, but not the rows that met them. So tw
 if their conditions are equal, and a deletion anywhere in a table may have removed any of its rows.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence, Set
 from typing import Final

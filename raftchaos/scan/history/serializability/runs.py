@@ -4,8 +4,6 @@ The *sender* of a call is the position of its request among those that the trial
 the sender follows from the time: while only one request is in progress and not held, all calls are its own.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace

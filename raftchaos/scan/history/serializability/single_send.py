@@ -1,7 +1,5 @@
 """Compares the rows of a trial that sends its request once with those of the normal sends."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property

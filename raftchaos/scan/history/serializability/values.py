@@ -23,8 +23,6 @@ compare a run with one order at a time. It is an anomaly if it differs from each
 just one order, the result is `UNBALANCED`: harmless by itself, but the other data must then fit the same order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Looks up which operations of a document create, list, read and delete each kind of record, judging by their paths."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

@@ -4,8 +4,6 @@ The host in a document's `servers` is often the production system. Requests ther
 supplies, and only the base path is taken from the document. References to other files or URLs are never loaded.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fnmatch
 import functools

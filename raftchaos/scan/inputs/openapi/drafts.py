@@ -13,8 +13,6 @@ or number may identify a record, so one that is unique to the run comes first in
 its other values as `FixedField`s, and the caller decides whether they may be sent.
 """
 
-from __future__ import annotations
-
 import datetime
 import json
 from collections.abc import Callable, Collection, Mapping
@@ -50,7 +48,7 @@ _IGNORED_HEADERS: Final = ("accept", "content-type", "authorization")
 _ENVELOPES: Final = ("data", "attributes")
 """The objects in which JSON:API has the fields of a record. Rails has them in the body's only member."""
 _SCHEMA_TYPES: Final = {dict: "object", list: "array", str: "string", int: "integer", float: "number", bool: "boolean"}
-_ABSENT: Final = object()
+_ABSENT = sentinel("_ABSENT")
 
 Pointer = tuple[str, ...]
 """The location of a field, such as `query` or `body`, followed by the names on the path to it."""

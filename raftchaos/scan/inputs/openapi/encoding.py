@@ -1,7 +1,5 @@
 """Encodes a draft as an HTTP request: its path, query and headers, and its body as JSON, a form or text."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -6,8 +6,6 @@ if it appears to create one. The words are English, and a doubtful operation is 
 but cannot undo it.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -9,8 +9,6 @@ No name shows whether the words of an enumeration are states or records. So they
 them, and the record that has got them is deleted only if the rows show that they name no existing one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator, Mapping

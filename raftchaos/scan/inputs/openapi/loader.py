@@ -6,8 +6,6 @@ nested aliases can stand for gigabytes, so their size is added up before anythin
 The values of a schema of the type `string` are the text that was typed, even if it looks like a number.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Compares the English names of collections, parameters and fields, whatever their spelling style and number."""
 
-from __future__ import annotations
-
 import functools
 import re
 from collections import defaultdict

@@ -4,8 +4,6 @@ RESTler calls this a producer-consumer dependency (Atlidakis et al., ICSE 2019).
 alone. Here the real responses count, since many documents do not describe theirs.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Validation errors have no standard form, but nearly all name the field, and many
 Whatever is read here is only a suggestion for the next request, which the service then accepts or refuses.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterator

@@ -4,8 +4,6 @@ No request grants a role, forces an action, or names an address outside the doma
 (RFC 2606). Roles and actions are recognized by English words, so a field with an unusual name can be missed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Any, Final

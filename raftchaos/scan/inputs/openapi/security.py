@@ -4,8 +4,6 @@ A document is often vague here. It may declare a bearer token without saying whi
 whose prefix is only in prose. So there are several candidates, and the service's responses decide among them.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

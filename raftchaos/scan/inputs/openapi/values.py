@@ -5,8 +5,6 @@ name a record are new in each run, because they must often be unique. All values
 request that works, and not one that finds a bug in validation.
 """
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import math

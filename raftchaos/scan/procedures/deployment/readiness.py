@@ -1,7 +1,5 @@
 """Asks the readiness endpoint while a dependency is down."""
 
-from __future__ import annotations
-
 from raftchaos.scan.evidence.timeline import response_text
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, ReadinessHistory, reports_ready
 from raftchaos.scan.model.cases import Gap

@@ -4,8 +4,6 @@ Any start changes some values, such as a process ID, and some work comes to its 
 only if it lasts while the scan waits, and a normal start ends it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from http import HTTPStatus
 from typing import Final

@@ -1,7 +1,5 @@
 """Stops the service while a request waits for a call, or while it does work that it has accepted."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The procedures of the trials that send requests. Each kind of trial is a subclass of `Procedure` in this package."""
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import pkgutil

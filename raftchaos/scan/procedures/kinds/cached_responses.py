@@ -1,7 +1,5 @@
 """The procedures that compare responses before and after a fault, to see what a cache has kept."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final

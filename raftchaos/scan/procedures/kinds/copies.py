@@ -1,7 +1,5 @@
 """The procedures that send the same request more than once. Without faults, each of their trials is a serial run."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from typing import ClassVar, Final

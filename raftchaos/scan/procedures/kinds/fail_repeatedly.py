@@ -1,7 +1,5 @@
 """Makes a call fail so often that a pool which loses one slot with each error runs empty."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

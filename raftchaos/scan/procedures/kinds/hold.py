@@ -16,8 +16,6 @@ After the release, the responses are awaited. The history of a writing request g
 whether its trial must run once more, and alone (`planning.releases`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final

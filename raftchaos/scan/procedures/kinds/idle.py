@@ -1,7 +1,5 @@
 """The procedure that injects faults into the background work of a service, and waits for that work to recover."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final

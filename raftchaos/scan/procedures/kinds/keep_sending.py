@@ -1,7 +1,5 @@
 """The procedure that sends a request under a lasting fault until the service has found a way around it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

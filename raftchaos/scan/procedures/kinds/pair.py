@@ -1,7 +1,5 @@
 """The procedure that sends two different requests of a flow, at the same time or, without faults, in sequence."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from typing import Final

@@ -13,8 +13,6 @@ vanished if only a file or a result in Redis records its failure, or if a retry 
 that is kept in a session, or that looks the same as without a login once it is lost, passes for a lost login.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections import Counter
 from collections.abc import Sequence

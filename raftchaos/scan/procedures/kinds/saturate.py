@@ -3,8 +3,6 @@
 The number of requests that fills the pool is found by doubling it until the calls stop growing.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence

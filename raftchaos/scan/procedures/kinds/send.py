@@ -1,7 +1,5 @@
 """The procedures that send a request once while its faults are active."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 

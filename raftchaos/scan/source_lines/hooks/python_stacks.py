@@ -4,7 +4,7 @@ It reports only positions in the code, and never a value. Until a snapshot is re
 modules that gevent patches, and keeps no file open that a daemon could close.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - this file also runs in Python 3.11
 
 import _functools  # type: ignore[import-not-found]
 import _signal  # type: ignore[import-not-found]

@@ -1,7 +1,5 @@
 """Runs a program twice before the scan, to find its steps and to see that it can be repeated."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Sequence
 from dataclasses import replace

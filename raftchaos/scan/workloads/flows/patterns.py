@@ -4,8 +4,6 @@ A step is a pattern of requests together with a count, such as the second `POST 
 two runs: what differs between them is a value. Nothing here performs I/O.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple

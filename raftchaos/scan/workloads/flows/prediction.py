@@ -6,8 +6,6 @@ current run then give its own values. Load testing tools call this correlation. 
 values has no such position, as when the program computes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -5,8 +5,6 @@ one at a time, so that even the parallel requests of a browser do not share thei
 such as one to a database, get no faults. Those to other machines pass through a `TrafficRelay`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

@@ -5,8 +5,6 @@ an uncompressed response, which the scan can read. WebSockets, event streams and
 single response to wait for. They pass through unchanged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -19,8 +19,6 @@ and an earlier step of the next run is then refused, one further run continues t
 A cancellation stops the caller, but not the flow's move to its next request. So a run can always be continued.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from dataclasses import dataclass

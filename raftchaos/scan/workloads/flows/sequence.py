@@ -1,7 +1,5 @@
 """The `sequence` of an Application as a flow."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The flows of a scan, together with the way to its service."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

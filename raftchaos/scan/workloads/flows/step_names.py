@@ -5,8 +5,6 @@ fields of their bodies that tell them apart, as in `PUT /REST/2.0/ticket/* (2, w
 request, since that may be a secret.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final

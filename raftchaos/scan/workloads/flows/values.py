@@ -4,8 +4,6 @@ A *value* is a word that a message has more often than the same message in anoth
 transforms, as by hashing it, is not recognized. Nothing here performs I/O.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Sequence

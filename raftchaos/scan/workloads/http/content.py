@@ -1,7 +1,5 @@
 """Tells whether a good response has lost content, as when a failed query becomes an empty list."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from typing import Final

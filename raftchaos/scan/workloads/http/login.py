@@ -3,8 +3,6 @@
 The renewal happens only between trials. Otherwise a fault could meet the login, whose calls belong to no request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

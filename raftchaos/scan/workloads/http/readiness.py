@@ -5,8 +5,6 @@ fail until their connection pools are filled. The first requests also open lazy 
 proxies, so that all targets are known before the first fault.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

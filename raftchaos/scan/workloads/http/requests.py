@@ -5,8 +5,6 @@ called during a fault. A 401 that a fault causes is therefore reported, and the 
 request. Secrets are read by this process, and are sent only to the service.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

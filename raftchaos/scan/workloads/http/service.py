@@ -1,7 +1,5 @@
 """An HTTP service that runs as a command or in a container, and the errors of its start."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import AsyncIterator, Sequence

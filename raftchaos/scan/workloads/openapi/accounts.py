@@ -4,8 +4,6 @@ The scan never changes the account that it uses. The requests of this flow have 
 of that account's, so that they cannot reach it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

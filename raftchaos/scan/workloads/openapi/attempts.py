@@ -1,7 +1,5 @@
 """Revises the request for an operation until the service accepts it, and sends only what the scan may send."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import string

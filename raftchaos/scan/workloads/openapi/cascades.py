@@ -12,8 +12,6 @@ Values are compared as texts and in all tables, because many schemas declare no 
 a record from being deleted. Nothing here performs I/O.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 import re

@@ -1,7 +1,5 @@
 """Works out which operations of an OpenAPI document the requests of a scan stand for, whoever has made those."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from raftchaos.scan.inputs.openapi.document import PATH_VARIABLE, Document, Operation, OperationOptions

@@ -7,8 +7,6 @@ a flow of its own. The steps that only provide a parent or remove it get no faul
 The flows are made on demand, so that the trials of one need not wait for the others. No record outlasts a demand.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace

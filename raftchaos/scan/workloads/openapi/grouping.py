@@ -4,8 +4,6 @@ This lets a scan make the flow of one kind of record, and inject its faults, bef
 rest on names alone. An operation in the wrong group still gets the right record, but in a flow of its own.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 

@@ -4,8 +4,6 @@ A wrong guess would make a later request change someone else's record. Two table
 may have the ID of a job or of the parent in the place of the new record's. So the record is read back where possible.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from http import HTTPStatus

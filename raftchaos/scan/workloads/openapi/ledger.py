@@ -8,8 +8,6 @@ A creation that changes an existing record only during the trials ends the scan,
 look like damage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 

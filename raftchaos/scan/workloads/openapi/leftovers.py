@@ -5,8 +5,6 @@ open whether a record exists, as after a creation that timed out, it counts as a
 only for the tables that `row_audit` could not compare.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from http import HTTPStatus
 

@@ -4,8 +4,6 @@ A way is accepted if a read that is refused without a login is no longer refused
 because several wrong attempts could lock the account.
 """
 
-from __future__ import annotations
-
 from http import HTTPStatus
 from typing import Final
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """Gives a scan the requests of an OpenAPI document, one flow at a time, and keeps track of what is left out."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -16,8 +16,6 @@ note the time of a user's last activity, and an ORM may then write the whole row
 only once another run has written other values to it, apart from times.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from http import HTTPStatus

@@ -10,8 +10,6 @@ A creation may return a record that existed before, and may do so in only some r
 Nothing here performs I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus

@@ -14,8 +14,6 @@ Records may refer to each other in a cycle. Whatever is being worked out therefo
 below it, and a failure that may be due to this is not remembered.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -7,8 +7,6 @@ The scan learns of a database only from the connections of the service. If that 
 writes, the first reading follows that request, and the result says so.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Sums up the calls during one request: which rows it has inserted, and which it has overwritten."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

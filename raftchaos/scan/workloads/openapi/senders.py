@@ -1,7 +1,5 @@
 """Sends the requests with which flows are made. A dry run sends only the reads that need no new record."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Loads the OpenAPI document of a service, and logs in as it describes."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Lets the ledger read the trace of a scan, without taking any call away from the trials."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

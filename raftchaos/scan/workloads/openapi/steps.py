@@ -4,8 +4,6 @@ Every request is sent in two runs, each with its own unique values and records. 
 which values of its response differ from run to run.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field

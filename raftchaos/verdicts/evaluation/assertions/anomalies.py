@@ -4,8 +4,6 @@ A sample from a node's analyst gives the time up to which the analyst has examin
 unexplained anomalies since the first fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

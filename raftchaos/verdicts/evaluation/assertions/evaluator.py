@@ -1,7 +1,5 @@
 """Route the samples of a task to the evaluators of its assertions, and collect their results."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from raftchaos.cluster.state.evaluation import StoredAssertionResult

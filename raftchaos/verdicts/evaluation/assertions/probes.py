@@ -1,7 +1,5 @@
 """Evaluate the assertions about a probe: its success rate, and how soon it detects a fault and recovers from it."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import Final
 

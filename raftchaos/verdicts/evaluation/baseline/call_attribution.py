@@ -25,8 +25,6 @@ floods the gaps too, but the windows after the fault then look like those before
 All times are in milliseconds.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import accumulate, pairwise

@@ -10,8 +10,6 @@ A *response baseline* describes the good responses to the requests of an HTTP pr
 A baseline therefore never contains a response under the task's faults, and outlives every process and node.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from heapq import nlargest
 from typing import Final

@@ -12,8 +12,6 @@ Both a breach and a pass have to be proven, so there are two buckets. The genero
 which counts as failed requests. The strict one yields the *possible* excess, which prevents a pass.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from math import sqrt
 from typing import Final, NamedTuple

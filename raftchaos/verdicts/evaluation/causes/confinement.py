@@ -9,8 +9,6 @@ The service of an experiment is taken to live in the namespaces that the experim
 and those that its probes and loads address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from raftchaos.experiments.resolved import ResolvedOrchestration

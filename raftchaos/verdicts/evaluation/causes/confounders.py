@@ -14,8 +14,6 @@ These events can explain any kind of failure. The module `overload` finds the co
 only slow responses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 

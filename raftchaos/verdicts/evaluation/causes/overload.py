@@ -16,8 +16,6 @@ A service may also be short of resources on a machine that raftchaos does not se
 slow too often before the faults, which explains a proportionate delay in the same way.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence

@@ -7,8 +7,6 @@ Some services hide the loss of a dependency behind a 401, a 404 or an HTTP redir
 failed in a second in which they are the majority of a route that usually has few.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The usual behavior of a service before the first fault, and the time that it takes to observe it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
@@ -9,7 +7,9 @@ from raftchaos.cluster.state.damage import Defect, FailingRoute, MissingProcesse
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS
 from raftchaos.verdicts.evaluation.service import answers, processes, work
+from raftchaos.verdicts.evaluation.service.processes import ProcessBaseline
 from raftchaos.verdicts.evaluation.service.records import Evidence, Expectations, Second
+from raftchaos.verdicts.evaluation.service.work import WorkBaseline
 
 _STEADY_BASELINE_SECONDS: Final = 25
 """With this baseline, a fault of up to 4 s is short enough for a connected but silent consumer to be blamed."""
@@ -32,8 +32,8 @@ class Baseline(NamedTuple):
     """The number of all records before the first fault, of which `seconds` are the latest."""
     routes: answers.Baselines
     calling_routes: set[str]
-    processes: processes.ProcessBaseline
-    work: work.WorkBaseline
+    processes: ProcessBaseline
+    work: WorkBaseline
     has_dependency: bool
 
 

@@ -1,7 +1,5 @@
 """The consequences of the judgments for a task. The faults get no blame if something else may explain a failure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from functools import reduce
 from typing import Final

@@ -13,8 +13,6 @@ The function reads no clock: the present is the end of the last record. So a new
 reaches the same judgment.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ An exit alone is no failure: it may be deliberate, and a supervisor may make up 
 off, or if the process stays dead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from signal import SIGTERM

@@ -1,7 +1,5 @@
 """The inputs of the judge, and the results that its parts pass to it. All times are in milliseconds."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass

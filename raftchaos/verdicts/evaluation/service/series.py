@@ -1,7 +1,5 @@
 """The records of one `service` probe in one task, and their judgment in the terms of the evaluator."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final

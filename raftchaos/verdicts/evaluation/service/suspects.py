@@ -3,8 +3,6 @@
 What the records show comes before what the kind of fault merely suggests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -7,8 +7,6 @@ Only the total silence of a steady kind shows that work has stopped. A lower rat
 separates it from the chance variation of real traffic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple

@@ -5,7 +5,8 @@ the clocks run faster, and the timestamps in messages from the main process are 
 becomes one minute of the recording. The main process takes readings more often, and runs the analyst from the start.
 """
 
-from __future__ import annotations
+
+# ruff: noqa: PLC0415 - the modules must be imported after their clock is replaced
 
 import math
 import sys

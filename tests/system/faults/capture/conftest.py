@@ -1,7 +1,5 @@
 """A real peer, a program and a server for the tests of capture."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

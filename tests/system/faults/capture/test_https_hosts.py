@@ -1,7 +1,5 @@
 """Tests of HTTPS under capture, with a real peer, a provider, a company's forward proxy, and requests as the client."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Tests of capture with a real peer: through `Capture`, the pytest fixture and `raftchaos exec`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

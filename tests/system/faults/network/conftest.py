@@ -4,8 +4,6 @@ Every test must leave nftables and traffic control as they were, including the h
 disciplines.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that a packet delay breaks no connection, works on unusual networks, and leaves nothing behind."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -3,8 +3,6 @@
 The faults are on the server, `there`, which echoes on `PORT`.
 """
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 from typing import Any

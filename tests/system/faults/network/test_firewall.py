@@ -1,7 +1,5 @@
 """Tests of the check for firewalls that could tell the proxy from a client, with real rules and BPF programs."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

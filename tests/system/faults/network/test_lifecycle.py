@@ -1,7 +1,5 @@
 """Tests that kernel network faults compose, can be reverted in every way, and are refused where they cannot work."""
 
-from __future__ import annotations
-
 import os
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that a network fault notices when its interface or its namespace disappears, and can still be reverted."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

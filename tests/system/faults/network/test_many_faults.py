@@ -4,8 +4,6 @@ The cost of an operation on one fault does not depend on the others, and other u
 them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -1,7 +1,5 @@
 """Every kind of rule loads in old and new releases of nft, and so does a ruleset that is saved during a fault."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

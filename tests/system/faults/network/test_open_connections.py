@@ -1,7 +1,5 @@
 """Tests of the faults that act on open connections, as both ends of real sockets see them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import select

@@ -1,7 +1,5 @@
 """Tests of partitions, packet loss, rejections and DNS failures, measured with a client's own clock and counters."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """Tests that a peer without permission to change the network refuses a task before anything is changed."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, orchestration

@@ -3,8 +3,6 @@
 The pod is a network namespace, and the provider that it calls runs in another one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client

@@ -1,7 +1,5 @@
 """Tests of bandwidth limits and netem, measured with a client's own clock."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

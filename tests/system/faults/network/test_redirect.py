@@ -3,8 +3,6 @@
 The clients' namespace is selected as a pod, so that this process can open the connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -21,7 +19,7 @@ from functools import partial
 from http.server import BaseHTTPRequestHandler
 from ipaddress import ip_network
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import psycopg
 import pymysql
@@ -50,7 +48,6 @@ from tests.support.tls.server_certificates import write_certificate
 
 pytestmark = pytest.mark.root
 
-T = TypeVar("T")
 V4, V6 = TwoHosts.THERE
 PORT = 8080
 POD = Pod("shop", "web", "uid-1", "app", "here", (PORT,))
@@ -85,7 +82,7 @@ class Node:
         self.resources = contextlib.ExitStack()
         self.original_rules = hosts.look()
 
-    def open(self, create: Callable[[], contextlib.AbstractContextManager[T]]) -> T:
+    def open[T](self, create: Callable[[], contextlib.AbstractContextManager[T]]) -> T:
         """Open a connection or start a server in the namespace, until the end of the test."""
         return netns.call_in(netns.named_namespace(self.hosts.here), lambda: self.resources.enter_context(create()))
 

@@ -3,8 +3,6 @@
 Each case is a real document, whose step a node resolves for real programs and namespaces. Nothing is injected.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import shutil

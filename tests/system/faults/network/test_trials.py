@@ -1,7 +1,5 @@
 """A node finds out what its host can do by trying it, and does not take a failed trial for a missing feature."""
 
-from __future__ import annotations
-
 import json
 import sys
 

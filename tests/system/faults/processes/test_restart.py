@@ -1,7 +1,5 @@
 """Tests of restarts by a command or by systemd, verified on the processes themselves."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

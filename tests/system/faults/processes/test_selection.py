@@ -1,7 +1,5 @@
 """Tests of selecting processes by PID file, port, name and container, and of processes that are never selected."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Tests of signaling and pausing real processes, observed in /proc. Other processes must stay unaffected."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that a signal without effect on a process does not count as touching it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Fixtures for tests that run a real proxy process on loopback and compare its reports with measurements."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

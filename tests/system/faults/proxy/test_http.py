@@ -1,7 +1,5 @@
 """Tests of HTTP and WebSocket faults, as third-party clients and servers see them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

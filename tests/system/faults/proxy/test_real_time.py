@@ -1,7 +1,5 @@
 """Tests of the leases and delays of a real proxy process, measured by a client's clock."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

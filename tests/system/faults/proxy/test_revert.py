@@ -1,7 +1,5 @@
 """Tests that a proxy fault is reverted within a second in any stream state, and survives a restart of the proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Tests of TCP stream faults, measured by a client: elapsed time, received bytes and socket errors."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Fixtures for the tests of stressors."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path

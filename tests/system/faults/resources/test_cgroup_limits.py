@@ -1,7 +1,5 @@
 """Tests that stressors respect the limits of the peer's cgroup and its ancestors, also inside a container."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

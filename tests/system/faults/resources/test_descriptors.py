@@ -1,7 +1,5 @@
 """Tests of exhausting the file descriptors of a process or the host, as seen by processes that open files."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

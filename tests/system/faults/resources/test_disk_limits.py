@@ -1,7 +1,5 @@
 """Tests of how much of a disk may be filled, as its users see it, and of disks that must not be filled."""
 
-from __future__ import annotations
-
 import os
 import resource
 import subprocess

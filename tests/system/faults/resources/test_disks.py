@@ -1,7 +1,5 @@
 """Tests of filling, loading and throttling disks, measured from outside, and of restoring them afterwards."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

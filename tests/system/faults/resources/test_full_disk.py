@@ -1,7 +1,5 @@
 """Tests that a disk on which the experiment wants no room left is really full, and does not count as full otherwise."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

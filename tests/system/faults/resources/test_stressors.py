@@ -1,7 +1,5 @@
 """Tests of CPU and memory stressors, measured from outside, and of their removal afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

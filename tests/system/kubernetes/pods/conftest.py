@@ -1,7 +1,5 @@
 """The cluster that the tests of this folder share. One worker runs them, and each must restore its state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """Tests of faults on a pod's outgoing HTTPS calls, with the init container of examples/recipes/trust-proxy.yaml."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

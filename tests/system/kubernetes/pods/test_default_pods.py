@@ -1,7 +1,5 @@
 """Tests of resources whose steps have no target, on real pods."""
 
-from __future__ import annotations
-
 import json
 import time
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Tests of discovery, and of faults by `service` and `dependency`, on a Deployment that is already running."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Tests that verdicts on Kubernetes follow what really happened to the pods."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

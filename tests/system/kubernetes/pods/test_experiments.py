@@ -1,7 +1,5 @@
 """Tests of experiments on a complete Kubernetes cluster with three real voters, from `kubectl apply` to the end."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

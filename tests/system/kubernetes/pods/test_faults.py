@@ -1,7 +1,5 @@
 """Tests of faults in pods, measured by their clients: only the chosen pod is affected."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from contextlib import ExitStack

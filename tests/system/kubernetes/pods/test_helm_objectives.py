@@ -1,7 +1,5 @@
 """Tests that objectives from Helm's values get forecasts from a real Prometheus, behind TLS and a token."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

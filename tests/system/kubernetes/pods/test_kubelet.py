@@ -1,7 +1,5 @@
 """Tests that slow pods stay in their service, so that a verdict reflects callers that wait and are not refused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path

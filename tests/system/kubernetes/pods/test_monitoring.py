@@ -1,7 +1,5 @@
 """Tests with a real Prometheus in the Kubernetes cluster, which uses the shipped configuration."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that a pod runs out where the catalog's series, from the real kubelet, reach the capacity."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Tests of reverts that meet admission policies and the other managers of a resource."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 

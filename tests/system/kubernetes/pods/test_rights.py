@@ -1,7 +1,5 @@
 """Tests that the roles of the peers grant exactly what the faults need."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.node.kubernetes.account_review import PERMISSION_GROUP

@@ -1,7 +1,5 @@
 """Tests of faults in a pod whose server is a native sidecar, that is, an init container that keeps running."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the templates for pods tell a service with their weakness from a sound one."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 

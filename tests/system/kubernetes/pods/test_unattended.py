@@ -1,7 +1,5 @@
 """Tests that an installation needs no stored token, and follows its nodes. They run late: they revoke all tokens."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests of the life cycle of an installation. They run last, because they replace its pods and finally remove it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

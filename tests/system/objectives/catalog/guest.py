@@ -4,7 +4,7 @@ It sends what node_exporter reports before each, and when the kernel refuses. So
 a whole machine, so no namespace would do.
 """
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 - this file also runs in Python 3.11
 
 import contextlib
 import errno

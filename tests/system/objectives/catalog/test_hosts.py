@@ -1,7 +1,5 @@
 """Tests that a kernel refuses where the catalog's series, from the real node_exporter, reach the capacity."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

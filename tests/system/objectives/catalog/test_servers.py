@@ -1,7 +1,5 @@
 """Tests that real servers refuse work where the catalog's series, from their real exporters, reach the capacity."""
 
-from __future__ import annotations
-
 import base64
 import datetime
 import json

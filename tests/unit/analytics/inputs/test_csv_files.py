@@ -1,7 +1,5 @@
 """Tests that a CSV file gives the same readings in every notation, or a message with the cause."""
 
-from __future__ import annotations
-
 import csv
 import io
 import math

@@ -1,7 +1,5 @@
 """Tests of which series count as moved, and as returned."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Tests of `raftchaos console`: access control, and the requests that it forwards to the peer."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

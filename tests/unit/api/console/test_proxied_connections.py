@@ -1,7 +1,5 @@
 """Tests that a proxy does not lend its user's rights at the console to its clients."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

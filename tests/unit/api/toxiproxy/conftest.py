@@ -1,7 +1,5 @@
 """A fixture that serves toxiproxy's API on a port, with a fake data plane that records its requests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of the file for toxiproxy's option `-config`, and of the proxies that remain from before a restart."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests of the container's entry point, which translates the options of toxiproxy's server."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

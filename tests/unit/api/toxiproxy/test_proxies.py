@@ -1,7 +1,5 @@
 """Tests of creating, changing, listing and resetting proxies, with toxiproxy's statuses, texts and shapes."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 from typing import Any

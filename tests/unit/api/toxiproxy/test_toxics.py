@@ -1,7 +1,5 @@
 """Tests of toxics in toxiproxy's API: which are accepted, the responses, and the faults that they become."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from urllib.parse import quote

@@ -3,8 +3,6 @@
 Their undo record is written first, the main process renews their lease, and a halt or a manual revert ends them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

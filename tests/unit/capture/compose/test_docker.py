@@ -1,7 +1,5 @@
 """Tests that an engine's answers mean the same whether it omits unset fields or, like Docker 29, leaves them empty."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 

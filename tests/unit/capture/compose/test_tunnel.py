@@ -1,7 +1,5 @@
 """Tests of both ends of a tunnel, between real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

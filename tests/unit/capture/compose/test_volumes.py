@@ -1,7 +1,5 @@
 """Tests of the decision which volumes a capture may remove."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.capture.compose.docker import Config, Container, Mount, NetworkSettings, State

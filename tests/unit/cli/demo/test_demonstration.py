@@ -1,7 +1,5 @@
 """Tests of the demo's experiment, and of how its outcome is evaluated and displayed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the demo's shop, served on loopback."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests of a task's progress estimate, which grows with time and with runs and ends at 1."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests of the automatic removal of failed nodes, of their return, and of new hosts that take their names."""
 
-from __future__ import annotations
-
 from raftchaos.cluster.autopilot.failed_nodes import NameClaim, claim_name, judge_rejoin, removal_times
 from raftchaos.cluster.autopilot.members import Departure
 from raftchaos.cluster.state import results

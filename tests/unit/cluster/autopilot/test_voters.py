@@ -1,7 +1,5 @@
 """Tests of the rules that choose the next promotion or demotion."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 from typing import Any

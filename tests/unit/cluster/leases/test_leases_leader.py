@@ -1,7 +1,5 @@
 """Tests of the leader's side of leases: answering pings, failing nodes and reactivating them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the node's side of a lease: its validity, its renewal, and the finality of its expiry."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.cluster.leases.node_lease import MAX_OPEN_PINGS, MAX_PENDING_PONGS, UNCHANGED, LeaseChange, NodeLease

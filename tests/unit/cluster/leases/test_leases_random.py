@@ -1,7 +1,5 @@
 """Tests of both sides of the lease under random schedules, and of the schedules' ability to find bugs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

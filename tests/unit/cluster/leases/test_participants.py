@@ -1,7 +1,5 @@
 """Tests of which nodes take part in tasks, and so may not rest."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Reasons fit into the space that the replicated state reserves for them."""
 
-from __future__ import annotations
-
 from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state_machine.truncation import abridge_evaluation, abridge_explanation
 from raftchaos.common import limits

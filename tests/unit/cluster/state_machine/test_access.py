@@ -1,7 +1,5 @@
 """Tests of tokens, CAs and revoked certificates in the replicated state, and of callers of commands."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

@@ -1,7 +1,5 @@
 """Tests of the audit trail, which records the caller of each command and omits secrets."""
 
-from __future__ import annotations
-
 import msgpack
 
 from raftchaos.cluster.state_machine import commands as c

@@ -1,7 +1,5 @@
 """Tests of backups: their integrity check, and their use as the initial state of a new cluster."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests that the replicated state keeps the latest results of each cell of the dependency table."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.cells import MAX_CELLS_BYTES, CellHistory, CellResult, StoredCell

@@ -1,7 +1,5 @@
 """Tests of cancelling, approving, pausing, halting and concluding tasks, and of their refusals."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -3,8 +3,6 @@
 A node obeys a halt before the halt is committed. The task must end as halted nevertheless.
 """
 
-from __future__ import annotations
-
 from raftchaos.cluster.state import run_reasons
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.experiments.reasons.execution import StepFailed

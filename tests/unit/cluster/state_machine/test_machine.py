@@ -1,7 +1,5 @@
 """Tests of the state machine: deduplication, snapshots, hashes, newer releases and events."""
 
-from __future__ import annotations
-
 import functools
 import json
 import os

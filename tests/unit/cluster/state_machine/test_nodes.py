@@ -1,7 +1,5 @@
 """Tests of the commands that track leaders and nodes, and of their refusals."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

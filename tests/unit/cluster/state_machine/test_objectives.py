@@ -1,7 +1,5 @@
 """Tests of the objectives in the replicated state, and of their division among the nodes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of the outbox, which keeps notices in the replicated state until every receiver has them."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Unit tests of targeting, size bounds, transitions, task summaries, invariants and verdicts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -4,8 +4,6 @@ In any history of a cluster, the invariants hold after each command, no run is g
 ends once the disruptions stop. In addition, no command that can be decoded makes `apply` raise.
 """
 
-from __future__ import annotations
-
 import random
 import typing
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tests that request IDs are unique, even across restarts of a peer."""
 
-from __future__ import annotations
-
 from raftchaos.cluster.state.dedup import RequestIdGenerator, submission_request_id
 
 

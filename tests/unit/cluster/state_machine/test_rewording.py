@@ -1,7 +1,5 @@
 """Tests that the wording, the evaluation and the catalogs of a release have no part in the state of a log."""
 
-from __future__ import annotations
-
 import pickle
 import subprocess
 import sys

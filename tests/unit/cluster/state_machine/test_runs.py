@@ -1,7 +1,5 @@
 """Tests of the lifecycle of a run from its grant to its end, and of refused transitions."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of schedules and freezes in the replicated state."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.cluster.state_machine import commands as c

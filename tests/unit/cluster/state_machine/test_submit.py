@@ -1,7 +1,5 @@
 """Tests of submitting tasks and planning their runs, and of their refusals."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests of what the state machine enforces for suites, whatever a leader proposes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

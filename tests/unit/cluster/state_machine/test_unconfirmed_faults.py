@@ -1,7 +1,5 @@
 """Tests that a fault stays listed until its node confirms the revert, whatever else happens to the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

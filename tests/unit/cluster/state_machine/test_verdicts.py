@@ -1,7 +1,5 @@
 """Tests that the state machine stores the leader's verdict as it is, but only while that verdict is current."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of clusters with mixed releases: commands are held back, or stop a peer before it diverges."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import ClassVar
 

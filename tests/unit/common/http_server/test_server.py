@@ -3,8 +3,6 @@
 The tests run on every event loop, with TLS and without.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

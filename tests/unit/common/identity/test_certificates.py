@@ -1,7 +1,5 @@
 """Tests of certificates: their subjects, validity, issuers, storage and use in TLS connections."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl

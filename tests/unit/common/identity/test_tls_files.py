@@ -1,7 +1,5 @@
 """Tests of the TLS files of proxies, which may belong to other users and be replaced at any time."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

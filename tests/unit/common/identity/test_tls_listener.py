@@ -1,7 +1,5 @@
 """Tests of the TLS listener under a burst of connections."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

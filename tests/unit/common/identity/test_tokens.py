@@ -1,7 +1,5 @@
 """Tests of API and join tokens: a token is self-contained, and what the cluster stores of it grants no access."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common.errors import UsageError

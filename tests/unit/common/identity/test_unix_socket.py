@@ -1,7 +1,5 @@
 """Tests of the local user's Unix socket, whose path is derived from the peer's address, and of private files."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -1,7 +1,5 @@
 """Tests of parsing and formatting `HOST:PORT` addresses."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common.errors import UsageError

@@ -1,7 +1,5 @@
 """The blocking HTTP client against a server that sends fixed bytes over TLS."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Tests that an HTTP session sends each request once, whatever happens to its connection."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import contextlib

@@ -1,7 +1,5 @@
 """Tests of callers' patterns, whose search time is bounded by the sizes of the text and the pattern."""
 
-from __future__ import annotations
-
 import fnmatch
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the wording of validation problems. Other tests assert codes and facts."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common.schema.error_text import format_expectation, format_problem

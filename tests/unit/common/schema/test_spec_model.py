@@ -1,7 +1,5 @@
 """Tests of `SpecModel`: the validator and the JSON schema both follow the annotations of its fields."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that JSON is read as JSON, and that a syntax error names its own line and cause."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

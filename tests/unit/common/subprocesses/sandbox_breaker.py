@@ -4,8 +4,6 @@ It enters the sandbox, attempts a list of forbidden operations, and prints those
 argument is an `AttackOptions` as JSON.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl

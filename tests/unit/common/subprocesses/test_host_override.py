@@ -1,7 +1,5 @@
 """Tests of the files that `raftchaos exec` overlays on the host's files for its program."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that no two callers get the same port, even if they are in different processes."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket

@@ -1,7 +1,5 @@
 """Tests of the sandbox for untrusted work, using a process inside it that tries to escape."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

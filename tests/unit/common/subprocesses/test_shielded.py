@@ -1,7 +1,5 @@
 """Tests of `shielded`, which lets work continue after its waiter is cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests of what a process started by raftchaos inherits: modules, programs, environment, descriptors and signals."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Tests of writing small files atomically."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

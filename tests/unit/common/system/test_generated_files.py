@@ -1,7 +1,5 @@
 """Tests of the rule that a generated file is replaced only if it is unchanged."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

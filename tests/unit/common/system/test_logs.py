@@ -1,7 +1,5 @@
 """Tests of logging: one line per event, with its context, and without ever blocking."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Tests of the system calls that raftchaos makes without Python's wrappers."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

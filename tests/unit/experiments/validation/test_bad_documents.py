@@ -5,8 +5,6 @@ Each problem names the file, the path, the line, what was found and what was exp
 
 # ruff: noqa: E501 - a case is a line
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of valid documents: their meaning, their defaults, and that nothing is lost on the way to a cluster."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

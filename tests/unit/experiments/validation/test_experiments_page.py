@@ -1,7 +1,5 @@
 """Tests that the examples in docs/reference/experiments.md are valid experiments."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

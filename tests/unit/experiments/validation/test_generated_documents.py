@@ -3,8 +3,6 @@
 Each document must resolve to an experiment, or be refused with the location of every problem.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of orchestrations that are steps of other orchestrations."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common import limits

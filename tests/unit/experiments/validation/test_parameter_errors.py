@@ -1,7 +1,5 @@
 """Tests that the rules of faults and loads for their own parameters apply in a document."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

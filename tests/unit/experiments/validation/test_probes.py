@@ -1,7 +1,5 @@
 """Tests of a document's steady state: accepted probes, their defaults, and the messages for invalid ones."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of which values of an experiment are secret, and of the places that refuse them."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common.errors import InvalidDocument

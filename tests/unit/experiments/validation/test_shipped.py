@@ -1,7 +1,5 @@
 """Tests that the templates, examples, built-in scenarios, fault catalog and schema are consistent."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

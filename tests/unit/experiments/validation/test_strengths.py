@@ -1,7 +1,5 @@
 """Tests of `ramp` and `bisect`, which vary the strength of a step's fault."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests of the validation of a ChaosSuite."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that errors reveal no content of unrelated files, and that addresses cannot carry a protocol's delimiters."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

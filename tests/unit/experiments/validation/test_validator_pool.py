@@ -1,7 +1,5 @@
 """Tests that callers' documents are validated in sandboxed, disposable worker processes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

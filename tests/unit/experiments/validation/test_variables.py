@@ -1,7 +1,5 @@
 """Tests of variables and expressions: their values, the location of their errors, and hostile expressions."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

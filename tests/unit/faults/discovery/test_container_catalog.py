@@ -1,7 +1,5 @@
 """Tests of the names of containers and pods, and of the addresses that lead to them in the map and in faults."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from ipaddress import ip_interface
 from typing import Any

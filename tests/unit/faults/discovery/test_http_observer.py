@@ -1,7 +1,5 @@
 """Which of a server's clients an observed HTTP response belongs to."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.faults.discovery.http_observer import CallConnections, has_received_http

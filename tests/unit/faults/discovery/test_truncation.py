@@ -1,7 +1,5 @@
 """The limits of an inventory, and what a lookup does with a truncated one."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

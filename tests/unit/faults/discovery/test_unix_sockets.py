@@ -1,7 +1,5 @@
 """Which Unix sockets of a process discovery reports."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that a bug in the evaluation ends its task without a pass, and leaves the other tasks alone."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, NoReturn
 

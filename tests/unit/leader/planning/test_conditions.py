@@ -1,7 +1,5 @@
 """Tests of conditional steps. The leader evaluates a condition once, when its step is due."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests of the dry run, which shows what a task would do if it were submitted now."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

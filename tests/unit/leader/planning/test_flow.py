@@ -1,7 +1,5 @@
 """Tests of iterations, parallel steps, retries and rollouts, as timelines."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of hooks. Faults wait for the start hooks to succeed, and a task ends after its end hooks were called."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.cluster.state_machine.commands import CallHooks, CancelTask, Halt, HookCalled, PauseTask, ResumeTask

@@ -1,7 +1,5 @@
 """Tests of the second attempt of a step that was not active in time, with the real planner and evaluator."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of where a probe without `from` runs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

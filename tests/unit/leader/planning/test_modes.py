@@ -1,7 +1,5 @@
 """Tests of the four coordination modes, as timelines of when and where each run starts and ends."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.cluster.state_machine import commands as c

@@ -1,7 +1,5 @@
 """Tests of steps that target pods. They run on the nodes of their pods, within the limit on pods."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests of a redirect's life in a task, with the real planner, state machine and evaluator."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

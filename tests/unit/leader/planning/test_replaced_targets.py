@@ -1,7 +1,5 @@
 """Tests that a new node does not take the place of a removed one of the same name in a running task."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.cluster.state import run_reasons

@@ -1,7 +1,5 @@
 """Tests of `retarget`: when a target ends during a step, the step continues on its replacement."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Randomized tests of pod replacement: every experiment ends, and no step is repeated."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Tests that the committed dashboards match their source and pass the lint rules."""
 
-from __future__ import annotations
-
 import copy
 import json
 import re

@@ -1,7 +1,5 @@
 """Tests of the files that `raftchaos dashboards export` writes."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Tests that the exported metrics are exactly those that the dashboards and the rules use."""
 
-from __future__ import annotations
-
 import json
 
 from grafana.source.__main__ import built

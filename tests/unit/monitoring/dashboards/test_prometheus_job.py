@@ -1,7 +1,5 @@
 """Tests of the exported Prometheus job: where it finds its targets, and what becomes of its token."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Tests of `NoticeDispatcher`: at-least-once delivery under a stable ID across failovers, and isolated receivers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """Tests of a single delivery attempt by `Notifier`: the payload, its signature, and failures."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Tests of the agent: runs are injected once, end in time, and never outlive a lease, a halt or the peer."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests of the capability check, which asks the targets of a task whether they can run it."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

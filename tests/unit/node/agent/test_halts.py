@@ -1,7 +1,5 @@
 """Tests of halts: they act immediately on every reachable peer, persist, and are lifted only through the log."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator

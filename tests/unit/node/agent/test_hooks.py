@@ -1,7 +1,5 @@
 """Tests of `HookRunner`: one node calls the hooks of a task until they succeed or have failed too often."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Tests of `reconcile`: a table of decisions, and properties that hold for every view."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

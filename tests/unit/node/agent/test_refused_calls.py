@@ -1,7 +1,5 @@
 """Tests of how a proxy's refusals get into the records of a `service` probe."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.faults.spec.resolved import ResolvedFault

@@ -1,7 +1,5 @@
 """Tests of a peer's registration: when it is proposed, that it is proposed once, and what makes it fail."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

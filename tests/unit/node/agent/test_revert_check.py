@@ -1,7 +1,5 @@
 """Tests that the nodes confirm a revert only once it has happened, with real agents and undo journals."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of `SampleReporter`: which samples a node takes, and that each leader receives all of them once."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 

@@ -1,7 +1,5 @@
 """Tests of the records that a node passes from the baseline of one task to that of the next."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests of `StartThrottle`, which skips start requests that would be declined and were recently made."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.cluster.state_machine import commands as c

@@ -1,7 +1,5 @@
 """Tests of the comparison of states: it finds every peer that differs, and no other."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Tests of `DiskHealth`, which reports a failing or full disk before the peer needs to write to it."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests of `DriftChecker`, which reports a mismatch only if two consecutive scans have found it."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

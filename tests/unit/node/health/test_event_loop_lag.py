@@ -1,7 +1,5 @@
 """Tests of `EventLoopLag`, which decides when a slow event loop keeps a node from getting new runs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the nodes report their warnings and health rarely but in time, and that no old report counts."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests of the estimate of how overloaded a machine is."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of `NodeHealth`, which the main process computes. A brief shortage of resources must not end the peer."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

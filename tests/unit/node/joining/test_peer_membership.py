@@ -1,7 +1,5 @@
 """Tests of when a starting peer considers itself a member of the cluster."""
 
-from __future__ import annotations
-
 import dataclasses
 import socket
 from pathlib import Path

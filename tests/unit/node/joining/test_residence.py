@@ -1,7 +1,5 @@
 """Tests of how a starting peer tells a move from a possible copy."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that a control-plane node of Kubernetes gets a fault only if it is selected by name."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Tests of which pods a step without a target gets."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests of the cleanup of Kubernetes faults that a lost node has left behind."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of pod selection in Kubernetes: consent, count, seed, ports, and the peer that can reach each pod."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

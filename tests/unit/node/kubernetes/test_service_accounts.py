@@ -1,7 +1,5 @@
 """Tests of how pods authenticate with their service accounts, against a peer's real TLS and a model of Kubernetes."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests of the collector's decisions: steps, tests of access, reports and the periods of faults."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource

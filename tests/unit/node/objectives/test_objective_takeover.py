@@ -1,7 +1,5 @@
 """Tests of where objectives go when peers lose access, with the real state machine and in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests of `AnalyticsFeed`: what it sends to the analyst when events are missing, and when it starts the analyst."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests of how secrets are concealed in the names that proxies take from their traffic."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.measurements.traffic_bucket import TrafficBucket, decode_totals

@@ -1,7 +1,5 @@
 """Tests of `ReportStore`: the record of an ended task is available at once, survives restarts, and is bounded."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests of the proxies in front of a Redis or Kafka cluster, where each server keeps its proxy port."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Tests the check of new addresses against real sockets, and the way in which its result reaches a restarted peer."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of `ProxyManager`: proxies are validated, persisted, and keep their ports across restarts."""
 
-from __future__ import annotations
-
 import errno
 import re
 import shlex

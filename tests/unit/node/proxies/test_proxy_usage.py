@@ -1,7 +1,5 @@
 """Tests of `ProxyUsageTracker`, which tracks the proxies that clients have recently called."""
 
-from __future__ import annotations
-
 from raftchaos.measurements.traffic_bucket import TrafficBucket
 from raftchaos.node.proxies.proxy_manager import ProxyUsageTracker
 

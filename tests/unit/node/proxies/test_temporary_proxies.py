@@ -1,7 +1,5 @@
 """Tests of temporary proxies with a real proxy process."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

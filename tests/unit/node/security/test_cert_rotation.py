@@ -1,7 +1,5 @@
 """Tests of `CertificateManager`: certificate renewal, distribution of CA keys, and logging of failures."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests of `PeerIdentity`: each data directory has one key, and only matching certificates are accepted."""
 
-from __future__ import annotations
-
 import os
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that a fault learns from the leader's catalog where its dependency runs, and that other nodes stay quiet."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """The limit on a peer's concurrent discoveries."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

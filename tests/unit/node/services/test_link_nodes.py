@@ -1,7 +1,5 @@
 """Tests of the nodes that the experiments of `init` get, since they name none."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftchaos.experiments.resolved import ResolvedOrchestration

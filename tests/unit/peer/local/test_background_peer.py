@@ -1,7 +1,5 @@
 """Tests of the settings with which `raftchaos run` may start a peer automatically. They may be untrusted."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that child processes and their helpers are found and ended by process id, even after a kill."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests of the preflight checks for machines on which a peer cannot run, or some faults do not work."""
 
-from __future__ import annotations
-
 import socket
 from importlib import metadata
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of the producer, the completion readers and the tracker, with real commands and files."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

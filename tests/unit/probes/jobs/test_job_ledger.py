@@ -1,7 +1,5 @@
 """Tests of the pure job ledger."""
 
-from __future__ import annotations
-
 from raftchaos.probes.results.job_ledger import JobGroup, JobLedger, JobSummary
 
 

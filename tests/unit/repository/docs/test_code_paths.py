@@ -1,7 +1,5 @@
 """Tests of the last section of `architecture.md`, which says where to find things in the code."""
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -1,7 +1,5 @@
 """Tests that the files that are generated from the product are up to date."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the README and the documentation: links resolve, experiments are valid, and commands exist."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

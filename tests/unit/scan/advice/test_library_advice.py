@@ -1,7 +1,5 @@
 """The catalog of advice: that samples cover all of it, and which piece a finding gets."""
 
-from __future__ import annotations
-
 import ast
 import html
 import json

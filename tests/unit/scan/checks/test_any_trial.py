@@ -1,7 +1,5 @@
 """After any trial, a usual success must have its essential effect, and no acknowledged outside write is repeated."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The cache check, with uses of Redis that only resemble a cache."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

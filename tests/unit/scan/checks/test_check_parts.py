@@ -1,7 +1,5 @@
 """The parts of checks, such as `unsafe_retry.crash`, in options and replay IDs."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck

@@ -1,7 +1,5 @@
 """Each check, with a weakness and with the correct behavior that most resembles it."""
 
-from __future__ import annotations
-
 import functools
 
 import pytest

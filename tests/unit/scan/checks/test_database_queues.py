@@ -1,7 +1,5 @@
 """A second job in a database is judged like one in Redis: by what its worker stores."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

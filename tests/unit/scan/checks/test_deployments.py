@@ -1,7 +1,5 @@
 """The checks of a deployment, above all on correct behavior that resembles a weakness."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

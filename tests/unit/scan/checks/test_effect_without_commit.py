@@ -1,7 +1,5 @@
 """The effect without commit check, and the patterns that make a dual write safe."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests of the empty result check, above all with degradation that resembles an empty result."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The exceptions of the checks of failed calls: each with a service that needs it, and with one that does not."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The exceptions of the checks of repeated requests: each with a sound service that needs it, and a weak one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the failover check."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.scan.checks import failover, recovery

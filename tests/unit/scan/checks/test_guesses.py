@@ -1,7 +1,5 @@
 """A judgment that rests on a guess about a table says so, and the option that it names changes the judgment."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The invariant check, and the command of `--verify`."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.scan.checks import invariant

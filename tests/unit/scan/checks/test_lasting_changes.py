@@ -1,7 +1,5 @@
 """The checks that judge how a service differs from a normal run after a fault."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The late write check."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The judgment of a restart between two steps and of a long outage, beside a normal run."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The part of the leak check that concerns transactions."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

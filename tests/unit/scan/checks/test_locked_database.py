@@ -1,7 +1,5 @@
 """The judgment of a race in which a SQLite transaction does not wait for the write lock."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Transactions with WATCH: a lost guard, and a change that is applied twice."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

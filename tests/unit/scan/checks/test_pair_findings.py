@@ -1,7 +1,5 @@
 """What the finding of a pair says, and how each format shows its two requests."""
 
-from __future__ import annotations
-
 import html
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The oracle of pairs, above all on sound behavior that resembles a weakness."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The partial write check, and what a failed request leaves behind."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

@@ -1,7 +1,5 @@
 """What the finding of a race says: its title, its stale read and its advice, and which findings it absorbs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The discovery and the selection of checks."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

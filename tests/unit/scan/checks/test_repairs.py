@@ -1,7 +1,5 @@
 """A difference that a later step of the flow repairs is no finding, unlike one that the step only covers up."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The severity of a write that is sent again after a lost reply."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 

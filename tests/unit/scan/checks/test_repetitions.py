@@ -1,7 +1,5 @@
 """The oracle of repeated requests, above all on correct behavior that resembles a weakness."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

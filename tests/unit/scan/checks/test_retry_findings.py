@@ -1,7 +1,5 @@
 """What the finding of a retry says: its call, its severity and its advice, and which findings it absorbs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """How the rows that were read confirm, refute and add to what the statements show."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Requests that ignore the same failure have one finding, unless their source lines differ."""
 
-from __future__ import annotations
-
 import dataclasses
 import html
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A skipped number is no finding, unlike a counter of data that has grown twice."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 

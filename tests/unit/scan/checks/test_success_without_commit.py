@@ -1,7 +1,5 @@
 """A request that succeeds although its transaction was not committed."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.proxy.results.calls import CallKind

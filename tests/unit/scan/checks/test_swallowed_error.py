@@ -1,7 +1,5 @@
 """Failed writes that keep the status of a response, and still are no swallowed errors."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """An upsert whose reply is lost is harmless only if the trace shows that its retry has the same key."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import structs
 

@@ -1,7 +1,5 @@
 """A realistic name for each word by which the checks of failed calls guess what a call is for."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A realistic name for each word by which the checks of repeated requests guess what a table or a column is for."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import structs
 

@@ -1,7 +1,5 @@
 """The scan of a worker: its backlog, its trials, what it concludes from them, and its report."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

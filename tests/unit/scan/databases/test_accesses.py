@@ -1,7 +1,5 @@
 """The result of a scan says whose rows were read, also after a merge, and its summary names the others."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.proxy.results.calls import CallProtocol, DatabaseLogin, ProxyClient

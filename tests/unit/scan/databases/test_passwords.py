@@ -1,7 +1,5 @@
 """A password is taken only from settings that name the server and the user."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The changes between two snapshots, and the values that they may keep."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

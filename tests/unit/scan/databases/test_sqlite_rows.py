@@ -1,7 +1,5 @@
 """The rows of real SQLite files, and the writes that a scan derives from them."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests of which threads the faults in SQLite pass over."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sqlite3

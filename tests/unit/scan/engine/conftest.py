@@ -1,7 +1,5 @@
 """The dependencies of the scanned services, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator

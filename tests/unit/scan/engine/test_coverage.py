@@ -1,7 +1,5 @@
 """The status of a case follows from its plan and its judgments."""
 
-from __future__ import annotations
-
 import dataclasses
 from types import SimpleNamespace
 

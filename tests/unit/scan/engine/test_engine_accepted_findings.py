@@ -1,7 +1,5 @@
 """What later scans say of the findings that a scan has accepted, and how findings are numbered."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

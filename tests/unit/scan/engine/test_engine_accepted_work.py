@@ -1,7 +1,5 @@
 """The accepted work check, on a service whose slow heartbeat resembles the end of its work."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from signal import Signals

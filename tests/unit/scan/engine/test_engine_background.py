@@ -1,7 +1,5 @@
 """Pollers and other clients beside the requests of a scan."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import itertools

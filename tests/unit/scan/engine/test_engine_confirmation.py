@@ -1,7 +1,5 @@
 """The sends that confirm a finding, and those that look for its line."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import itertools

@@ -4,8 +4,6 @@ These tests of planning and procedures look only at the result, the data and cou
 Each takes up to a second, so `make test` leaves out those with the marker `simulation`.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common.verdict import Verdict

@@ -1,7 +1,5 @@
 """The trials that concern a whole dependency run once, and only if a selected check needs them."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.scan.checks.framework.check import Check

@@ -1,7 +1,5 @@
 """The findings of whole scans, and the dependencies that they blame."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """Whatever was not tried does not pass."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Background work must return to normal after any trial, whichever checks the user has selected."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from signal import Signals

@@ -1,7 +1,5 @@
 """The time that a scan spends on the work that follows a response."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A new kind of trial needs one module and its name. The loop plans, runs, judges and confirms it like any other."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.scan.checks import recovery

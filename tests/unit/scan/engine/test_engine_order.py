@@ -1,7 +1,5 @@
 """The order of trials, and the trials that need not run. Neither may cost a finding."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Races of two different requests in the simulated shop, which must give a finding if and only if they do damage."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

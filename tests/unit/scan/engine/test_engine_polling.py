@@ -1,7 +1,5 @@
 """Scans of the simulated shop while a worker polls its database, in transactions and from the same pool."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common.verdict import Verdict

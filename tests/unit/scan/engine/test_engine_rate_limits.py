@@ -1,7 +1,5 @@
 """Scans of services that refuse requests with status 429."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A recording gives the same judgments as its live scan."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

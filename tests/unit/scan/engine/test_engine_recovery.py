@@ -1,7 +1,5 @@
 """Services that exit, stay broken or need time after a fault."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import math

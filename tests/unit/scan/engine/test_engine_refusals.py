@@ -1,7 +1,5 @@
 """A request that the service refuses for good is dropped, and the scan goes on with the others."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A request that waits for a held call is judged by what it stores after the release."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common.verdict import Verdict

@@ -1,7 +1,5 @@
 """Replays of single findings."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

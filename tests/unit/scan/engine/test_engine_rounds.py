@@ -1,7 +1,5 @@
 """A scan goes wide before it goes deep, and tries each flow as soon as it has learned it."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter

@@ -1,7 +1,5 @@
 """Shards divide the cases of a scan, and their merged report says what the whole scan would."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Many trials in one run of a flow: what that saves, and the services that could mislead it."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 

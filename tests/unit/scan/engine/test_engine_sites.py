@@ -1,7 +1,5 @@
 """A scan counts commit points, dependencies and calls, and its verdict follows from them."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

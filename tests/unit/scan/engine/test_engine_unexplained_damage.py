@@ -1,7 +1,5 @@
 """A finding, which the user may accept, explains only its own kind of damage at its own dependency."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

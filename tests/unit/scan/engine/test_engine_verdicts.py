@@ -1,7 +1,5 @@
 """A scan does not pass once a trial has shown a weakness, unless evidence clears it or the user accepts it."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Which trial runs again, given the entries of a log."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from raftchaos.scan.checks import recovery, timeout, wrong_status

@@ -1,7 +1,5 @@
 """The choice of a finding's line and log, and the removal of secrets from them."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable
@@ -108,7 +106,7 @@ def test_the_hook_sees_which_frames_call_a_function_that_they_were_given() -> No
 
 
 def test_a_function_that_is_imported_on_the_spot_was_not_given() -> None:
-    from json import dumps
+    from json import dumps  # noqa: PLC0415
 
     assert not python_stacks._was_given(sys._getframe(), dumps.__code__)
 

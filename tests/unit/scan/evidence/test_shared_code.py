@@ -1,7 +1,5 @@
 """Which frames a comparison of a request's calls shows to be helpers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

@@ -1,7 +1,5 @@
 """The roles of tables and columns: by the user's options, by evidence, and by a guess from their names."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

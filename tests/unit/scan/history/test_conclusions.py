@@ -1,7 +1,5 @@
 """What the engine and the procedures conclude from a history before any check judges it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The usual effect of a request, and the rules that compare a trial with it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """What the sends after a trial say about the state of the service."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.scan.history.requests import Recovery

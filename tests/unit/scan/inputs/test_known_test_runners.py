@@ -1,7 +1,5 @@
 """A scan refuses a test suite in the place of a batch job, and nothing else."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

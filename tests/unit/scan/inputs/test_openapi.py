@@ -1,7 +1,5 @@
 """The first request that the scan builds for an operation of an OpenAPI document."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """What the scan concludes from the words in an OpenAPI document, and from those in a refusal."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Requests of JSON-RPC and GraphQL are named after their method or operation."""
 
-from __future__ import annotations
-
 import json
 from urllib.parse import urlencode
 

@@ -1,7 +1,5 @@
 """The requests that `--url` declares."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common.errors import UsageError

@@ -1,7 +1,5 @@
 """Tests of the comparison of responses."""
 
-from __future__ import annotations
-
 from raftchaos.common.records.record import to_plain
 from raftchaos.scan.model.content import WHOLE_BODY, Content, StableContent
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind

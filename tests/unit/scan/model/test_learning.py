@@ -1,7 +1,5 @@
 """The attribution of calls to requests."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

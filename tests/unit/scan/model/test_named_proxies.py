@@ -1,7 +1,5 @@
 """Tests of the values of `--proxy`."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.common import limits

@@ -1,7 +1,5 @@
 """Which calls count as those of a job, and which restarts and long outages a flow gets."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Tests of how the subscriptions and the pollers of a service are recognized."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.proxy.results.calls import Call

@@ -1,7 +1,5 @@
 """The trials that run once for each client of a dependency."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The sites for which the reasons without a trial count."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

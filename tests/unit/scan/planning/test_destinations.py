@@ -1,7 +1,5 @@
 """Telling a request's outside writes from alerts, and from other writes of the same name."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 import pytest

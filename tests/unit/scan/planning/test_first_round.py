@@ -1,7 +1,5 @@
 """The race and the retry with which a request, or a pair, is tried first."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.scan.model.procedures import ProcedureName

@@ -1,7 +1,5 @@
 """The trials that need not run, because an earlier one was the same experiment."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the estimate of a scan's remaining time."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.scan.model.trials import Impact, Trial

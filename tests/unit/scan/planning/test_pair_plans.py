@@ -1,7 +1,5 @@
 """Which steps of a flow form pairs, and at which calls their requests are held."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Whether an attempt has met the state of a clean run, as far as its calls show."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The matrix, and the order of trials."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the calls that the recorder finds in AMQP."""
 
-from __future__ import annotations
-
 import itertools
 import tracemalloc
 

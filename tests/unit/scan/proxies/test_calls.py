@@ -1,7 +1,5 @@
 """Tests of the calls that the recorder finds in every protocol, with and without faults that select them."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 

@@ -1,7 +1,5 @@
 """The destinations of outside writes in the trace."""
 
-from __future__ import annotations
-
 import pytest
 from pamqp.body import ContentBody
 from pamqp.commands import Basic

@@ -1,7 +1,5 @@
 """Tests of the verdict on a repeated write: idempotent, not idempotent, or unknown."""
 
-from __future__ import annotations
-
 from string import ascii_letters, ascii_lowercase, ascii_uppercase
 from typing import Any
 

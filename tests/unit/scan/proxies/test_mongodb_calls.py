@@ -1,7 +1,5 @@
 """Tests of the calls that the recorder finds in MongoDB."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Tests of a scan's session with a real proxy process. `tests/system/scan` freezes and kills whole scans."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator

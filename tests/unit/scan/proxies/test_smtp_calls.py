@@ -1,7 +1,5 @@
 """Tests of the calls that the recorder finds in SMTP."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.proxy.commands import UPSTREAM

@@ -1,7 +1,5 @@
 """Tests of whole SQL queries as calls: their facts, several statements, pipelines, and the limits of the parser."""
 
-from __future__ import annotations
-
 import logging
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests of what the trace says about the content of SQL statements."""
 
-from __future__ import annotations
-
 import random
 import struct
 import time

@@ -1,7 +1,5 @@
 """Tests of the faults, the recorders and the lease of a scan, in a real data plane whose clock the tests control."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

@@ -3,8 +3,6 @@
 They also cover each check, and may be published.
 """
 
-from __future__ import annotations
-
 import difflib
 import itertools
 import lzma

@@ -1,7 +1,5 @@
 """The format of scan recordings, and the screening of what enters the corpus."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """Tests of the ending of a scan: its length, its counts, and the one step that it recommends."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tests of the report of a scan, in every format."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

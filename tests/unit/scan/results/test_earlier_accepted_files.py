@@ -1,7 +1,5 @@
 """Tests that the file of accepted findings which a release has written keeps its entries."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Which reasons prevent a pass, and which of them a user can accept."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the scan finds the user's secrets, and masks them in any notation."""
 
-from __future__ import annotations
-
 import base64
 import html
 import json

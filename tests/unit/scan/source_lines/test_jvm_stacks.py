@@ -1,7 +1,5 @@
 """Tests of the JVM's attach socket, which any user could create."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

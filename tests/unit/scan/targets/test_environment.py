@@ -1,7 +1,5 @@
 """Tests of the limit on the log of a scanned command."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raftchaos.scan.targets.process import shorten_log

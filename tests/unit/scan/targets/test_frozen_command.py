@@ -1,7 +1,5 @@
 """Tests that a command is suspended with all of its descendants, and only while the scan renews the lease."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

@@ -1,7 +1,5 @@
 """The output of the user's command, as errors quote it."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """A command that is started several times."""
 
-from __future__ import annotations
-
 import psutil
 
 from raftchaos.scan.targets.process import LoggedCommand

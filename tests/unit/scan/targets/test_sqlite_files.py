@@ -1,7 +1,5 @@
 """The names of SQLite databases, the rule that attributes a write, and the writes that cause a sample."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """Tests of the permissions for traffic to other machines, for which a server on loopback stands in."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence

@@ -1,7 +1,5 @@
 """A whole scan of a service that it does not start, through the proxies that the user has named."""
 
-from __future__ import annotations
-
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer

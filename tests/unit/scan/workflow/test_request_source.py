@@ -1,7 +1,5 @@
 """The start of a scan and the source of its requests, against a real HTTP server."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections.abc import AsyncIterator

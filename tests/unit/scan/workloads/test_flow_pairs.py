@@ -1,7 +1,5 @@
 """How real programs and declared sequences supply the two requests of a pair, and what reaches the service."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

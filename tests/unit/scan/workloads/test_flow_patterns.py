@@ -1,7 +1,5 @@
 """How the steps of a program are recognized in further runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.probes.catalog.http_requests import SequenceRequest

@@ -1,7 +1,5 @@
 """Tests of a real program that polls for the result of a job."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import sys

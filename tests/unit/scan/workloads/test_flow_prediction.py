@@ -1,7 +1,5 @@
 """The prediction of a program's later reads from two earlier runs."""
 
-from __future__ import annotations
-
 import h11
 import pytest
 

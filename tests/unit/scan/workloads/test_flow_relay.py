@@ -1,7 +1,5 @@
 """The relay between a real HTTP client and a real server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """How long the runner keeps a flow waiting at a step."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind

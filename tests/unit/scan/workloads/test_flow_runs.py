@@ -1,7 +1,5 @@
 """Tests of the runs of a real program: their clean-up after a cancellation, and their waits for a rate limit."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shlex

@@ -1,7 +1,5 @@
 """The words of a program's messages, and the responses from which it takes its IDs."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import h11

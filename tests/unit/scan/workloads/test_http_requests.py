@@ -1,7 +1,5 @@
 """The HTTP requests of a scan, against a real application with a login."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Which rows keep a scan from deleting the room 7 that it has created."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

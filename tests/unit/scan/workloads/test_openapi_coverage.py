@@ -1,7 +1,5 @@
 """Which operations of a document the requests of a scan stand for."""
 
-from __future__ import annotations
-
 import json
 
 from raftchaos.scan.inputs.openapi.document import Document, OperationOptions, parse_document

@@ -1,7 +1,5 @@
 """The credentials with which an OpenAPI document is downloaded, against real HTTP servers."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

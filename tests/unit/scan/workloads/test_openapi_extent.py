@@ -1,7 +1,5 @@
 """The optional fields that the requests from an OpenAPI document have, and those that they never have."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

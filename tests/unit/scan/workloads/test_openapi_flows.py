@@ -3,8 +3,6 @@
 `generate` also checks that each flow works once more, and that no foreign record has changed.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

@@ -1,7 +1,5 @@
 """What a scan from an OpenAPI document leaves out, how it says so, and which flows it makes first."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

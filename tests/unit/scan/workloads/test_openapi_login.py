@@ -1,7 +1,5 @@
 """The logins that the security schemes of an OpenAPI document describe, against a real HTTP server."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import secrets

@@ -1,7 +1,5 @@
 """The flows of an OpenAPI document are made one at a time, against a real HTTP server."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

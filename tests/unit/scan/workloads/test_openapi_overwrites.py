@@ -1,7 +1,5 @@
 """Which calls of a request show that it has changed a record that existed before."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.probes.catalog.http_requests import SequenceRequest

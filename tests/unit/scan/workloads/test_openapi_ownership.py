@@ -3,8 +3,6 @@
 `generate` checks that no existing record has changed. `tests/system/scan/test_openapi.py` adds the trace.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the calls during a request show about the row of its record."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The comparison of the rows before and after a scan from an OpenAPI document, and its wording."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.proxy.results.calls import Assignment, Change, ValueKind, WriteOperation

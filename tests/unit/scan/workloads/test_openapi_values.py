@@ -1,7 +1,5 @@
 """Where the requests from an OpenAPI document get their values, against a real HTTP server."""
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The names of a program's steps."""
 
-from __future__ import annotations
-
 from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.scan.history.serializability.baselines import route_of
 from raftchaos.scan.workloads.flows.patterns import RequestPattern, StepCounter, common_patterns

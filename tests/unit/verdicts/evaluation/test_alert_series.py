@@ -1,7 +1,5 @@
 """Tests that a verdict waits for the alerts that a fault raises after its end."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.cluster.state.task_summary import FinishedTask

@@ -1,7 +1,5 @@
 """Tests of assertions, which are evaluated on recorded samples and never pass without evidence."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.cluster.state.task_summary import FinishedTask

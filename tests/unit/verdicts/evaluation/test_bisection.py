@@ -1,7 +1,5 @@
 """Tests of bisection, which finds the breaking point in few stages and reverts each once its result is known."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.cluster.state.runs import Survival

@@ -1,7 +1,5 @@
 """Tests of how calls to a dependency are attributed to requests, on generated traffic whose causes are known."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from random import Random

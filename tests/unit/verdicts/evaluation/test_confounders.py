@@ -1,7 +1,5 @@
 """Tests of confounders: events in the cluster, other than the fault, that could explain a breach."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests of how the counters of a fault are classified, and of when they keep an experiment from passing."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.cluster.state_machine.commands import RunFinished

@@ -1,7 +1,5 @@
 """Tests that a verdict learns from a proxy's engine which connections a fault could not read."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.experiments.reasons.execution import TargetPartlyMissed

@@ -1,7 +1,5 @@
 """Tests of when an expectation is breached, met or inconclusive."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

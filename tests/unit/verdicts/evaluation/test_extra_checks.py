@@ -1,7 +1,5 @@
 """Tests of the extra checks that a probe makes after a failure, and of the bursts of errors that a pass disregards."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

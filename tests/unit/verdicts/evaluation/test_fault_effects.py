@@ -1,7 +1,5 @@
 """Tests of the gap that a fault without an effect leaves in the evidence, and of the one case without a gap."""
 
-from __future__ import annotations
-
 import pytest
 
 from raftchaos.cluster.state.progress import Progress

@@ -1,7 +1,5 @@
 """Tests of the history of a query's readings, for the events that the simulation in `tests/verdicts` does not have."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

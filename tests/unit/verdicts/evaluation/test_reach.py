@@ -1,7 +1,5 @@
 """Tests of how measured calls decide whether a fault reached the judged requests, from the timing data of two nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The leader stores the shapes of good responses before the first fault, and never afterward."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Tests of the response times before, during and after the faults."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.runs import Run

@@ -1,7 +1,5 @@
 """Tests of the sequential breach test, which detects outages in seconds and tolerates healthy traffic for hours."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests of the judgment of an observed service. Each rule has a weak sample that it finds, and a sound one like it."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from pathlib import Path

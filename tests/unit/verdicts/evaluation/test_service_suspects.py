@@ -1,7 +1,5 @@
 """Tests of a service that a step restarts, and of the likeliest reason why a service has not recovered."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of tasks with a `service` probe or a step with `until: recovered`, from their samples to their verdict."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -3,8 +3,6 @@
 No fault starts in an unhealthy service, a breach ends the task, and a verdict claims no more than was observed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

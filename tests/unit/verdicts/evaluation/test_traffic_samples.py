@@ -1,7 +1,5 @@
 """Tests of the samples that a traffic probe takes from a bucket, and of the summary of client traffic."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raftchaos.common.counters.histogram import LogHistogram, bucket_index

@@ -1,7 +1,5 @@
 """Tests of verdicts that are based on the traffic of clients and loads."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

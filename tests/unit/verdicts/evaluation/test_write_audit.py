@@ -1,7 +1,5 @@
 """Tests of the write audit, which finds exactly a store's defects and is inconclusive if a write log is lost."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a report shows what clients saw, and that its advice follows the evidence rather than the fault."""
 
-from __future__ import annotations
-
 import pytest
 from junitparser import JUnitXml
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Tests that each report format can be read by its consumers, and that no text is interpreted as markup."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Tests of the moved metrics in each format of the report."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the commands and queries in a report, which are summed over all nodes for each window."""
 
-from __future__ import annotations
-
 from raftchaos.common.counters.histogram import LogHistogram, bucket_index
 from raftchaos.measurements.operations import Operation
 from raftchaos.verdicts.task_records.client_traffic import FaultTimes

@@ -1,7 +1,5 @@
 """Tests of how the nodes' records of a task are merged into a report."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 
