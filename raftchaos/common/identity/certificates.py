@@ -243,6 +243,9 @@ class CertificateAuthority:
     def sign(self, request: bytes, subject: Subject, *, hosts: Sequence[str], now: float, seconds: float) -> bytes:
         """Issue a certificate for the public key in a signing request.
 
+        A peer's certificate is valid for both sides of a connection. A caller's is valid only for the client side, so
+        that a caller cannot pose as a peer.
+
         Args:
             hosts: Host names and addresses to include in the certificate of a peer. Only
                 third-party clients verify them.
@@ -287,6 +290,15 @@ def create_server_certificate(
     """Create a key and a server certificate for these hosts or wildcard domains, and return both as PEM.
 
     By default, the certificate never expires and is self-signed. Clients then need a copy of it in their trust store.
+
+    The certificate passes Python's strict checks, and cannot sign others. A proxy that impersonates a service uses the
+    default, with one certificate for each host (`raftchaos.proxy.tls.mitm_ca`). An expiry would only break programs
+    that run for a long time, or whose clock a fault has changed.
+
+    A CA with name constraints was rejected for that purpose. It would need renewals, and an intermediate, because Java
+    ignores the constraints of a root. It would also gain nothing: its key would be in the same directory, so a thief of
+    a short-lived certificate could sign the next one. A proxy for another host requires restarting the programs either
+    way, because they have not loaded its certificate.
 
     Args:
         seconds: The lifetime of the certificate, counted from `now`.

@@ -2,6 +2,13 @@
 
 A new peer receives a join token as its credential. The token contains the fingerprint of the CA's certificate, and so
 *pins* the CA: the peer accepts no other CA certificate.
+
+The peer performs a handshake without verification, looks for that CA in the presented chain, and disconnects. It sends
+its request on a second connection, on which it verifies that the chain ends in the CA.
+
+With an external CA, this step is left out, because peers present their leaf and intermediates but not the root. The
+fingerprint must then belong to a certificate in the joining peer's `--tls-ca`, which is used for verification from the
+first handshake on.
 """
 
 import asyncio

@@ -1,6 +1,13 @@
 """The storage of a peer's keys and certificates on disk.
 
 Files are replaced atomically, and are read only if no other user can access them.
+
+The directory `identity` has these files. Those with a key have the mode 0600.
+
+- `peer.key` holds the peer's key until the peer has a certificate. The key lasts as long as the data directory.
+- `peer.pem` then holds the key and the certificate. They are replaced as one file, so that they always match.
+- `authorities.pem` holds the certificates of the trusted CAs.
+- `authority-FINGERPRINT.key` holds the key of a CA, and exists only on voters.
 """
 
 from collections.abc import Sequence

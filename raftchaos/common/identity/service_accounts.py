@@ -3,6 +3,9 @@
 Kubernetes vouches for both sides. The pod presents a token that the kubelet projects into it and keeps renewing. It
 trusts the certificate authorities (CAs) that the peers have published in a ConfigMap, which only the voters may write.
 `raftchaos.node.kubernetes.account_review` is the side that checks the token.
+
+The published CAs take the place of a join token's fingerprint. The pod's token is a bearer token, which an impostor
+could use, so the pod verifies the server before it sends the token.
 """
 
 from dataclasses import dataclass
@@ -16,6 +19,8 @@ AUDIENCE: Final = "raftchaos"
 """The audience of the projected token. The API server accepts no such token, and the peers accept no other."""
 NAMESPACE: Final = "raftchaos"
 """The namespace of the voters, of the published CAs, and of the roles that grant access to the peers."""
+# The ConfigMap is also the record that a cluster was founded, which keeps a first pod without data from founding
+# another. The leader creates it, and not Helm, so that it outlasts `helm uninstall` as the volumes do.
 AUTHORITIES_CONFIG_MAP: Final = "raftchaos-authorities"
 JOIN_HEADER: Final = "Raftchaos-Service-Account-Token"
 """The header that carries the token of a joining pod. Such a token is good for nothing but that request."""

@@ -1,6 +1,14 @@
 """The subject of a certificate: the peer or caller (API client) that a verified certificate identifies.
 
 A certificate is issued either by a CA that raftchaos created, or by an *external CA*, which the user provides.
+
+A CA that raftchaos created names the holder in one URI, a subject alternative name that the signer writes:
+
+    raftchaos://CLUSTER/peer/NAME/DIRECTORY    a peer with this data directory
+    raftchaos://CLUSTER/ROLE/NAME/TOKEN        a caller with a role (viewer, operator or admin) and a token's ID
+
+With an external CA, every DNS name in a peer's certificate is a name of that peer. Such a certificate names no cluster,
+so the CA must serve only this one.
 """
 
 from collections.abc import Mapping

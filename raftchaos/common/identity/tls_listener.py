@@ -2,6 +2,12 @@
 
 The listener keeps accepting connections no matter what clients send, and even after the process has run out of file
 descriptors.
+
+All ports accept their connections through this module, with two exceptions: proxies, which must accept several
+connections in each iteration of the event loop, and the Raft port of a cluster without TLS. Those wrap their protocol
+factories in `guard_protocol_factory` themselves.
+
+uvloop's transports have asyncio's methods but not its base classes, so code must not check the class of a transport.
 """
 
 import asyncio

@@ -118,7 +118,11 @@ class JoinToken:
         return join_token_id(self.public_key)
 
     def sign_request(self, server_certificate: bytes, request: Mapping[str, object]) -> bytes:
-        """Sign a join request. The signature is valid only for this request and this server certificate (DER)."""
+        """Sign a join request. The signature is valid only for this request and this server certificate (DER).
+
+        A man in the middle therefore gains nothing: it cannot use the signature with its own certificate or for another
+        request, and the signature does not reveal the secret.
+        """
         return Ed25519PrivateKey.from_private_bytes(self.seed).sign(_signed_message(server_certificate, request))
 
 

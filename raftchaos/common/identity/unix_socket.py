@@ -7,6 +7,14 @@ The socket directory must be accessible only to its owner, and a directory that 
 There is one exception: a client that runs as root also uses `/run/raftchaos`, the directory of the system service,
 regardless of its owner. This is safe because only root can create that directory.
 
+The directory is `/run/raftchaos` for a system service, and otherwise `/run/user/UID/raftchaos` or `/tmp/raftchaos-UID`.
+`RAFTCHAOS_RUNTIME_DIR` replaces all three, with the same checks. `XDG_RUNTIME_DIR` is ignored, because it differs
+between a service, `sudo` and `cron`, and both sides must find the same path. If no directory is usable, for example
+because another user has taken the name in /tmp, the peer reports that and serves only its TCP port.
+
+An abstract socket would be private to its namespace without any of this. But it has no owner, so root in any container
+on the host's network could use it.
+
 A socket is *stale* if its file exists but no process listens on it. Two files may accompany a socket: the peer's
 description (`describe_peer`), and the lock of a temporary peer (see `usage_lock`).
 """
@@ -55,6 +63,10 @@ def _socket_file_name(address: str) -> str:
     """Return the socket's file name, which includes the device and inode of the network namespace.
 
     Raises OSError if /proc is not mounted.
+
+    Containers with the host's `/run` share a directory, and so do the namespaces of a lab built with `ip netns`. An
+    inode can be reused after its namespace is gone, but the old socket then has no listener. A client ignores such a
+    socket, connects to the port, and verifies the peer with TLS.
     """
     namespace = _NETWORK_NAMESPACE.stat()
     return _address_stem(address) + _namespace_suffix(namespace)
@@ -113,6 +125,10 @@ def publish_socket(temporary_path: Path, socket_path: Path) -> None:
 
     A peer calls this only after it has bound the API port. Only one peer can bind that port, so two peers do not race
     for the path.
+
+    The peer also removes its socket before it releases the port. It listens under a temporary name first, so that no
+    client finds a socket that is not listening yet. If the path is taken, the peer reports that and runs without a
+    socket.
 
     Raises:
         HostEnvironmentError: Another process already listens at `socket_path`. This can happen if two peers resolve the
