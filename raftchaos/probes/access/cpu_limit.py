@@ -17,7 +17,10 @@ from raftchaos.probes.access.interface import ProbeUnavailableError
 from raftchaos.probes.catalog.base import TextExpected
 
 PROBE_CHECK_CPU_SECONDS: Final = 0.05
-"""The CPU time for checking one response. It is limited because a regular expression might never finish."""
+"""The CPU time for checking one response. It is limited because a regular expression might never finish.
+
+The timer counts CPU time and not elapsed time, so that a busy machine does not change the result of a check.
+"""
 
 
 class _CpuLimitInterrupt(BaseException):

@@ -2,6 +2,9 @@
 
 Each operation checks permissions on the resolved address or the opened file, not on the host name or path. Otherwise,
 an attacker could change what the host name or path refers to after the check (a time-of-check to time-of-use race).
+
+If the peer runs as root, these operations run as the sandbox's user, and the kernel enforces their rights. Otherwise
+they run as the peer's user, so this module checks the file modes along a path itself.
 """
 
 import contextlib

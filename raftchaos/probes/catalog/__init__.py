@@ -24,6 +24,8 @@ from typing import Final, Literal, get_args
 
 from raftchaos.probes.catalog.base import UNSUPPORTED_PROBE, ProbeType
 
+# The names are registered and not discovered. Validation then loads only the types that a document uses, and the schema
+# lists them in a useful order.
 ProbeName = Literal[
     "service",
     "traffic",

@@ -169,6 +169,8 @@ def validate_secret_transport(
 
     That is certain for HTTPS with a verified certificate, and for a direct connection to this machine.
     """
+    # With plain HTTP, no certificate identifies the server, and the author of an experiment may be able to listen on
+    # another port. `raftchaos.probes.runtime.secret_files` therefore also ties such a secret to its port.
     if any(name.lower() == "host" for name in header_names):
         return FieldConflict("no Host header together with a secret, which may be sent only to the host of the URL")
     parts = urlsplit(url)
@@ -282,6 +284,7 @@ class SampleKind(Enum):
     """What a service did in one second. It is compared with the time before the first fault."""
 
 
+# There is no method for UDP, because the sandbox gets only connected TCP sockets.
 class Network(Protocol):
     """The I/O of a `Check`. It works in the sandbox, obeys the peer's address policy, and ends at the probe's timeout.
 
@@ -321,6 +324,8 @@ class ProbeType(NamedTuple):
     """An entry in the catalog of probes. Other code decides how to treat a probe by these traits, not by its name."""
 
     type: str
+    # This trait has no default, because it decides whether a task passes only if its faults reached the probe's
+    # requests, and whether the probe needs a user's permission.
     source: EvidenceSource
     parameters: _SpecModelClass
     """The class that describes what the probe checks."""

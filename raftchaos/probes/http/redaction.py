@@ -1,4 +1,8 @@
-"""Removes secrets, cookies and captured values from responses and from the failures that quote them."""
+"""Removes secrets, cookies and captured values from responses and from the failures that quote them.
+
+Captured values are removed from the failures and not from a response's body, because replacing an ID could break valid
+JSON.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import Any, Final

@@ -13,7 +13,8 @@ has said nothing. The baseline is the shape of the good responses before the exp
 | valid JSON, the end of a page or of a stream | (always compared)                                     |
 
 Until there is a baseline, a response needs a 2xx status, or must be the HTTP redirect with which a form confirms a
-submission. Nothing here performs I/O.
+submission. Other requests may not be confirmed that way: a page that redirects from the start is usually behind a
+login, and would look the same if the service were broken. Nothing here performs I/O.
 """
 
 import json

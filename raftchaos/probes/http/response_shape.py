@@ -1,7 +1,9 @@
 """Derives the shape of an HTTP response, and compares a response with the shape of earlier ones.
 
 A shape (see `raftchaos.probes.results.response_shapes`) ignores content, so a fallback page or a shorter list has the
-same shape as the usual response. An HTTP redirect to a login page, an error message or half a response does not.
+same shape as the usual response. An HTTP redirect to a login page, an error message or half a response does not. Only
+the content of a plain text that never varied counts, since nothing else shows that its end is missing. Its shape holds
+at most 256 bits of running checksums, which is enough to recognize a prefix.
 
 All functions are pure, and their time is linear in the size of the response.
 """

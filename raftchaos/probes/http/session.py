@@ -13,6 +13,13 @@ All iterations share one login. Typical use:
 A login never hides a failure. A rejected iteration has failed and is not repeated; only the *next* one logs in again.
 If that login fails, the previous session stays in use, so the result is always what a user who had logged in before the
 fault would see.
+
+A rejected iteration is not repeated because an expired session and a fault look alike from outside. An expiry costs one
+failure, which a probe tolerates, whereas a fault causes many. Keeping the previous session also means that a recovery
+does not have to wait for a login.
+
+One login runs at a time, in the background and with back-off, so that a login that hangs does not interrupt the
+results.
 """
 
 import asyncio
@@ -96,7 +103,8 @@ def _check_login_response(_index: int, request: SequenceRequest, response: HttpR
 def _blames_client(response: HttpResponse | None) -> bool:
     """Return whether a wrong response may be due to the credentials or the session.
 
-    Services reject a session with 401 or 403, but also with an HTTP redirect, with 400 or 404, or with a login page.
+    Services reject a session with 401 or 403, but also with an HTTP redirect, with 400 or 404, or with a login page. A
+    5xx status or a timeout causes no login, because that would add load to a service that is already failing.
     """
     if response is None:
         return False
@@ -199,6 +207,8 @@ class HttpSession:
             raise ProbeUnavailableError(self._secrets_failure)
 
     def _needs_login(self, now: float) -> bool:
+        # Only the user can tell a lost session from an expired one, through `sessionSeconds`. The lifetime of a cookie
+        # says little about that of the session on the server.
         login = self._login
         lifetime = self.plan.session_seconds
         if login is None:
@@ -235,7 +245,11 @@ class HttpSession:
             self._login_task = None
 
     def _retry_delay_seconds(self, response: HttpResponse | None) -> float:
-        """Return the pause after a login that ended with this response."""
+        """Return the pause after a login that ended with this response.
+
+        `Retry-After` is obeyed only until the first login has succeeded, and then delays the first fault. All probes
+        and loads log in at once, so a rate limit at that time says nothing about the health of the service.
+        """
         may_be_wrong_password = not self._has_passed and _blames_client(response)
         delays = _UNPROVEN_RETRY_DELAYS_SECONDS if may_be_wrong_password else _RETRY_DELAYS_SECONDS
         delay = delays[min(self._fruitless_logins, len(delays) - 1)]
@@ -255,7 +269,11 @@ class HttpSession:
     # ---- Iterations
 
     def begin(self, requests: Sequence[SequenceRequest] | None = None) -> Iteration:
-        """Return a new iteration through the plan's requests, or through other requests to the same origin."""
+        """Return a new iteration through the plan's requests, or through other requests to the same origin.
+
+        The iteration gets a copy of the login's cookies. Concurrent iterations would otherwise share a cart, and a
+        response during a fault could delete the session cookie for all of them.
+        """
         return Iteration(self, requests or self.plan.requests, self._login, self._secrets)
 
     async def send(self, request: HttpRequest, declaration: SequenceRequest) -> HttpResponse:

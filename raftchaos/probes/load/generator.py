@@ -2,6 +2,13 @@
 
 Each request is sent at its scheduled time, and its latency is measured from that time. A service that stalls therefore
 appears slow for every request that was due during the stall, not just for one. This avoids coordinated omission.
+
+Every request is counted. Each has a timeout, and counts even if it ends after the load does. While it is open, it is
+reported like a request that is waiting in a proxy.
+
+A request that this machine fails to send says nothing about the service. That happens if it is too late, if no port or
+descriptor is free, or if the address is blocked. Such requests appear in no traffic bucket, and a probe that sees no
+requests does not pass.
 """
 
 import asyncio
@@ -40,7 +47,10 @@ from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.load_schedule import request_due_seconds
 
 MAX_OPEN_LOAD_REQUESTS: Final = 2_000
-"""The maximum number of unanswered requests of one load. Further requests are not sent and count as failed."""
+"""The maximum number of unanswered requests of one load. Further requests are not sent and count as failed.
+
+Unlike other unsent requests, they are evidence, because the service has caused that backlog.
+"""
 _FIRST_LEASE_TIMEOUT_SECONDS: Final = 2 * limits.PING_INTERVAL
 _FIRST_LEASE_POLL_SECONDS: Final = 0.01
 _MAX_SEND_DELAY_SECONDS: Final = 0.1

@@ -2,6 +2,9 @@
 
 Whoever calls it can rely on three things. Times are those of the server. A result is complete, because a partial one
 raises an error. And no request is sent while the server has asked for a pause.
+
+The client does not ask which kind of server it talks to. A response with a warning counts as partial and is no
+evidence: the missing series may be the bad one, and a sum without it may be too low.
 """
 
 import asyncio
@@ -60,7 +63,10 @@ class RequestLimits(NamedTuple):
     timeout_seconds: float
     max_response_bytes: int = limits.MAX_PROBE_BODY_BYTES
     max_wait_seconds: float = 0.0
-    """For how long to wait and try again while the server is busy. A longer pause fails the request at once."""
+    """For how long to wait and try again while the server is busy. A longer pause fails the request at once.
+
+    A probe never waits, because a late answer would describe another time. The query process and the command line do.
+    """
 
 
 class ServerTime(NamedTuple):
@@ -116,7 +122,11 @@ class PrometheusClient:
         return self._http.pending_operation or "monitoring"
 
     async def server_time(self) -> ServerTime:
-        """Return the server's present. `time()` is the time of the evaluation, and its timestamp is the present."""
+        """Return the server's present. `time()` is the time of the evaluation, and its timestamp is the present.
+
+        The two differ on VictoriaMetrics, which evaluates a query 30 seconds in the past. Its parameter for that delay
+        is not sent, because gateways may refuse parameters that Prometheus lacks.
+        """
         response = await self._get("api/v1/query", [("query", "time()")])
         match decode_instant(response):
             case [Series(value=(timestamp, text))] if 0 <= float(text) <= 2**32:

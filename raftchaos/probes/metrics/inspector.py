@@ -3,6 +3,8 @@
 All of this is derived from the samples' timestamps with ordinary instant queries, because many compatible servers have
 no targets API, and because a target's settings do not say when its samples arrive. All times are the server's, so the
 clock of this machine does not matter. Only recording rules need another API.
+
+A recording rule is followed to its inputs, as they were when the rule last ran. Its own samples would hide its window.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,8 @@
 """Finds the selectors of a PromQL query, and how far into the past each of them looks. Nothing here does I/O.
 
 This is no full parser: it ignores operators and types, because the server validates the query. It therefore also reads
-most queries in the dialects of compatible servers.
+most queries in the dialects of compatible servers. The library promql-parser is not used, because it needs a native
+build for each version of Python, and rejects those dialects.
 """
 
 import json

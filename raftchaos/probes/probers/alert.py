@@ -58,7 +58,8 @@ class AlertProber(MonitoringProber):
     """The prober for `alert` probes, which check that none of the alerts selected by name and labels is firing.
 
     The prober reads a server's alerting rules rather than only its alerts. It can thus detect a misspelled name or
-    label, which matches no rule. If the server has no rules endpoint, the prober assumes that it is an Alertmanager and
+    label, which matches no rule. In a list of alerts, that name would look like an alert that never fires, and the
+    probe would always pass. If the server has no rules endpoint, the prober assumes that it is an Alertmanager and
     reads its alerts instead.
 
     An event shows in an alert only after the next scrape and the next evaluation of the rule. A check that finds no

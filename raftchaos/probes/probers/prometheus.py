@@ -2,6 +2,8 @@
 
 If the monitoring server fails or has no data, nothing is known about the service. The prober then raises
 `ProbeUnavailableError`, which means that the probe has neither passed nor failed.
+
+A value of unknown age can fail a check, but cannot pass it, because it may describe the time before a fault.
 """
 
 import math

@@ -18,7 +18,10 @@ from raftchaos.probes.service.packets import parse_segments
 from raftchaos.probes.service.traffic import TrafficCounter
 
 _PAUSE_MS: Final = 25
-"""The time between two readings. Packets are timed when they are read, so this is also the precision of all times."""
+"""The time between two readings. Packets are timed when they are read, so this is also the precision of all times.
+
+The kernel does not stamp outgoing packets with a time. It does deliver them in their exact order.
+"""
 _MAX_PAUSE_SECONDS: Final = 1.0
 """If the process did not run for this long, it no longer knows in which second a packet was sent."""
 _MAX_CPU_SECONDS_PER_REPORT: Final = 0.25

@@ -1,4 +1,8 @@
-"""The words that a route may show. Any other word of a path could be a user's name, or other data."""
+"""The words that a route may show. Any other word of a path could be a user's name, or other data.
+
+The list is fixed, because frequency cannot tell a programmer's word from the name of a busy user. It is the vocabulary
+of public APIs without personal names. So a product's own name stays masked, and a value that is such a word shows.
+"""
 
 import re
 from typing import Final

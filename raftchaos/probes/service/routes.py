@@ -28,7 +28,11 @@ _NUMBERED_SEGMENT: Final = re.compile(rb"/(?!(?:%b)(?:/|$))[^/0-9]*[0-9][^/]*" %
 
 
 class RouteNames:
-    """The routes of one service. A path always gets the same route, and there are at most `MAX_ROUTES` of them."""
+    """The routes of one service. A path always gets the same route, and there are at most `MAX_ROUTES` of them.
+
+    The first words below a path keep their names, and later ones become `{id}`. Merging them all afterwards would make
+    a route of the baseline vanish.
+    """
 
     def __init__(self) -> None:
         self._routes: set[str] = set()

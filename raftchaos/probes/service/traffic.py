@@ -187,7 +187,10 @@ class TrafficCounter:
                 self._on_close(key, connection, is_sent, bool(flags & RST), now)
 
     def note_loss(self) -> None:
-        """Record that segments were missed. Any of them may have been an answer, so no request stays pending."""
+        """Record that segments were missed. Any of them may have been an answer, so no request stays pending.
+
+        Otherwise an answered request would look like a hang, and would fail a healthy service.
+        """
         self._is_incomplete = True
         self._pending.clear()
         self._connections.clear()

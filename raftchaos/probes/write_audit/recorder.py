@@ -3,6 +3,10 @@
 Each request of a load writes a numbered record to a data store. A write is *confirmed* if the store acknowledges it.
 The audit compares the stored records with its own log of writes, which reveals confirmed writes that were lost,
 duplicated or reordered. The load's `audit` field holds the audit's settings.
+
+Verification is delayed, because a demoted server confirms writes for a few seconds before it discards them, and a queue
+or a replica shows writes late. The load continues meanwhile, because probes may be evaluating its traffic. Only the
+earlier writes are verified.
 """
 
 import asyncio
@@ -202,6 +206,10 @@ class WriteAuditRecorder:
         records therefore count as lost only if another read finds at least as many missing. The second read is delayed
         by `settle_seconds`, so that even the last write has that long to become visible. As long as no write from after
         the faults is visible, the store has until the end of its recovery time.
+
+        A listing that is paginated looks like a loss, and yields no result. A page of the oldest records ends before
+        the last confirmed write, and a page of the newest records shows fewer of the audited ones on the second read. A
+        read that finds no record yields no result either, since the load has also written after the faults.
         """
         confirmed_count = self._write_log.count_confirmed(last_number)
         failure: ProbeFailure = ReadBackTimeout()
@@ -253,7 +261,12 @@ class WriteAuditRecorder:
         return findings, None
 
     async def _read_back(self, last_number: int) -> tuple[WriteAuditFindings, int]:
-        """Read the store once. Return the findings and the highest stored record number (0 if there is none)."""
+        """Read the store once. Return the findings and the highest stored record number (0 if there is none).
+
+        Some services answer 500 for a record that does not exist. That is tolerated for writes that were never
+        confirmed. For a confirmed write, the read fails, unless the audit's `missingStatus` says that the status means
+        "missing".
+        """
         if not self._has_lease():
             raise StoreOperationError(SenderWithoutLease())
         # Force a new connection, because an old one may lead to a server that is no longer the primary.
