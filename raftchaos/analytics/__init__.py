@@ -26,8 +26,8 @@ The layers, from the top. Each imports only from those below it:
 - `results` holds what the analyses return, and `spec` defines objectives.
 - `series` defines the `Series` type, which the other modules exchange, and `lifetimes` recognizes a relabeled one.
 
-The statistical code reads no clock, does no I/O, and draws
-random numbers only from a given seed. DESIGN.md explains the choice of methods.
+The statistical code reads no clock, does no I/O, and draws random numbers only from a given seed. DESIGN.md explains
+the decisions that span modules.
 
 This is the only package that may import numpy. This file imports nothing, so that the main process can import the
 analyst's protocol and supervisor without loading numpy.

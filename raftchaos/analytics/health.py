@@ -17,6 +17,11 @@ Latency has a small weight, because the latency of a few seconds is noisy, and b
 A rise that has lasted for minutes without a fault is neither. It is the component `slowdown`, which has a `penalty`
 instead of a weight, so that its absence does not raise the score.
 
+A steeper scale for latency itself would lower the score of healthy services, and would abort experiments that add
+latency. An anomaly or a warning must confirm a slowdown. The warning comes at about the factor at which the scale of
+`slowdown` begins, so the score falls without a step: to about 83 at twice the earlier latency, 55 at three times, and
+30 at four times. Errors need no such component, since their scale has no baseline.
+
 Each proxy is scored by itself, and the node has the lowest of these scores. In a sum, the many calls to a cache would
 hide the failures of the service in front of it.
 

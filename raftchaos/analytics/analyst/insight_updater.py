@@ -2,6 +2,8 @@
 
 A host is *calm* if it has had no traffic for an hour and no recent fault, and every metric with enough readings has a
 model. Its models are then fitted hourly, or sooner if readings leave them, and the analyst can pause in between.
+
+A young model lasts twice as long as its history, so a new peer on a calm host fits after 5, 15 and 45 minutes.
 """
 
 import math
@@ -41,7 +43,10 @@ REFRESH_INTERVAL_SECONDS: Final = 30.0
 PROMPT_REFRESH_INTERVAL_SECONDS: Final = 10.0
 """They are renewed this often while a breach may be about to begin or end, or a resource is filling."""
 _EARLY_REFIT_SECONDS: Final = 600.0
-"""A calm host's model that its readings have left is replaced at this age."""
+"""A calm host's model that its readings have left is replaced at this age.
+
+The readings are assessed at once. The fit can wait, since the assessment follows the current regime meanwhile.
+"""
 _CPU_REFIT_SECONDS: Final = 1800.0  # CPU usage leaves its forecast with every job.
 _REFRESH_SECONDS_PER_TICK: Final = 0.5  # The series that are left wait for the next tick.
 _ROUND_GRACE_SECONDS: Final = 60.0

@@ -10,6 +10,11 @@ niceness of the process.
 Any process can reset the niceness of its autogroup to normal, but only a privileged process can decrease its own
 niceness. An unprivileged analyst therefore applies `NICENESS` only to its autogroup. Linux accepts ten such changes a
 second from all unprivileged processes together, so one may be lost until the next query.
+
+Next to a busy main process in another session, the niceness of the process alone has no effect: each gets half of a
+CPU. That of the autogroup leaves the analyst a tenth, which is too little to answer during the fault that a user asks
+about. The `cpu_load` stressor could run at low priority instead, but then it would not affect the services that it
+targets.
 """
 
 import contextlib

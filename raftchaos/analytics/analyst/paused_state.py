@@ -2,6 +2,9 @@
 
 The main process holds the state in memory as opaque bytes, and hands it only to its own child. The state is never
 stored, so it needs no stable format: after a restart of the peer, or a crash of the analyst, it is learned again.
+
+The state takes about 30 KiB. From it, a new process needs 0.2 s of CPU time to assess the readings. A fit takes 1.5 s,
+of which the import of statsmodels takes 1 s.
 """
 
 import io

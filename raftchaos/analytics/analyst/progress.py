@@ -1,7 +1,8 @@
 """Tells a process that is slow, because its host is busy, from one that is stuck.
 
 Elapsed time cannot do that for a process of low priority, but CPU time can. A frozen or blocked process uses none, and
-one in an endless loop uses more than its work could need.
+one in an endless loop uses more than its work could need. Killing a process that is only slow would just repeat its
+work.
 """
 
 import psutil

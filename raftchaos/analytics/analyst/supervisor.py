@@ -67,7 +67,9 @@ ANALYST_EXIT_TIMEOUT: Final = 5.0
 ANALYST_SILENCE_TIMEOUT: Final = 120
 """An analyst is replaced if it neither reports nor makes progress for this many seconds.
 
-The analyst normally reports every second, but a busy host or a backlog delays its reports.
+The analyst normally reports every second, but a busy host or a backlog delays its reports. The seconds are counted in
+iterations of the main process's own loop, so that a main process that was itself stalled does not conclude that the
+analyst hangs.
 """
 MAX_SILENT_CPU_SECONDS: Final = 300.0
 """Using more CPU time than this between two reports is no progress, but an endless loop."""

@@ -13,6 +13,11 @@ arrive. In that case, however, both services' errors follow the same course in t
 must reject this hypothesis, on the errors of the two services between their onsets and afterwards.
 
 A chain of linked services is a cascade. It shows an order in time, which suggests a cause but does not prove one.
+
+Two simpler methods fail. Most steps of a healthy service have no error, so the robust spread of its error ratio is 0,
+and any two stray errors would be an onset that hides the real one. The correlation of two series is no evidence of an
+order either: any two steps correlate at the right lag, so four in ten outages of a shared dependency would pass for
+cascades.
 """
 
 import itertools

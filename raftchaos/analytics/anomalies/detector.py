@@ -9,6 +9,9 @@ Each reading gets three surprises (see `tail_score`), one for each way of being 
 - *novelty*: the subsequences of the last 2 and the last 3 readings are far from their nearest neighbors among the
   earlier subsequences (distance-based outliers: E. Knorr & R. Ng, VLDB 1998). The readings are robustly scaled first.
 
+Each of the three surprises fails on a different kind of series, which is why they are added. The detector needs to know
+neither the range nor the length of a series in advance.
+
 An alarm is raised when the sum of the three surprises reaches a threshold. Each alarm increases the threshold for a
 while, so that a permanent change is reported only once. Shortly after an alarm, only a reading that is clearly farther
 from the median than all since then raises another.
@@ -42,10 +45,18 @@ _MAX_BATCH_SIZE: Final = 50_000
 
 @dataclass(frozen=True, slots=True)
 class DetectorConfig:
-    """The parameters of the detector. The defaults suit every series; other values exist for benchmarks."""
+    """The parameters of the detector. The defaults suit every series; other values exist for benchmarks.
+
+    The results hardly depend on them. Residual windows from 4 to 32, subsequences of 2 to 6 readings and shorter
+    cooldowns all give similar results. Longer cooldowns and less weight for the range are worse.
+    """
 
     threshold: float = 3.9
-    """The sum of surprises that raises an alarm."""
+    """The sum of surprises that raises an alarm.
+
+    It is lower than the best one for the series of the benchmark, so that an anomaly is also found when it occurs a
+    second time.
+    """
     cooldown_readings: int = 60
     """The number of readings after an alarm during which only an escalation raises another."""
     escalation_ratio: float = 1.25

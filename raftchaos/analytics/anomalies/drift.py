@@ -14,6 +14,14 @@ If longer bursts have raised alarms twice within a week, the threshold of the su
 
 An alarm lasts until the sum is back at 0. Meanwhile the limit is lower (hysteresis), so that a level near the limit is
 one incident. A level that has lasted a day is part of the reference, which ends the alarm.
+
+The limits are coarse, because on the first day a slow rise and a daily cycle look alike. A slow rise of latency may
+then have to reach a factor of 2.3, and a larger cycle raises an alarm when it is first seen. For the same reason, an
+earlier long rise hides a second one of the same size for the rest of the first day, and at the same time of day for up
+to a week. `benchmarks/analytics.py synthetic --only gradual` measures this.
+
+Traffic and resources have no such test. Traffic that doubles within hours is ordinary, and `exhaustion` already looks
+twelve hours ahead.
 """
 
 import math
@@ -47,7 +55,10 @@ _ALARM_SUM: Final = _CURRENT_MINUTES * _MAX_LOG_LIKELIHOOD_RATIO
 _MAX_BURST_SUM: Final = 30 * _MAX_LOG_LIKELIHOOD_RATIO
 """An alarm that ends after at most half an hour above the limit was a *burst*."""
 _BURST_FACTOR: Final = 2.0
-"""Where bursts recur, a rise must last this many times as long as they did."""
+"""Where bursts recur, a rise must last this many times as long as they did.
+
+On ten real series of CPU use, read as latencies, a fixed threshold added 1.3 alarms a day, and this one 0.2.
+"""
 _MAX_BURSTS: Final = 20
 _PEAK_QUANTILE: Final = 0.9
 _KNOWN_PEAK_FACTOR: Final = 1.25

@@ -29,7 +29,8 @@ SURPRISE_THRESHOLD: Final = 5.3
 EXPONENTIAL_PRIOR_WEIGHT: Final = 50
 """How strongly the tail model is biased toward an exponential distribution, as a number of extra observations.
 
-The bias is needed because a model that is fitted to only a few values is unreliable.
+The bias is needed because a model that is fitted to only a few values is unreliable. Its tail can be so heavy that no
+value looks unusual.
 """
 MIN_SLOWDOWN_FACTOR: Final = 1.2
 """The smallest ratio of latency to usual latency that can raise an alarm.

@@ -9,7 +9,8 @@ median of each hour (temporal aggregation, Nikolopoulos et al. 2011). A forecast
    (Bates & Granger 1969).
 4. The distance of the latest readings from that level, which fades.
 
-A backtest decides how long the latest readings count, and its errors give the intervals.
+A backtest decides how long the latest readings count, and its errors give the intervals. The hourly medians take the
+place of a search for outliers.
 """
 
 import math
@@ -44,6 +45,7 @@ _USUAL_LEVEL_DAYS: Final = 2
 _SHIFT_HOURS: Final = 3
 _SHIFT_RANGES: Final = 4.0  # a mean of `_SHIFT_HOURS` this many daily ranges from the usual level is a level shift
 _MAX_ARIMA_HOURS: Final = 336
+# Choosing this weight by the backtest gives larger errors, because a week has too few days to choose by.
 _YESTERDAY_WEIGHT: Final = 0.5
 _YESTERDAY_FADE_HOURS: Final = 12.0  # the time constant with which today's distance from yesterday fades
 _LATEST_READINGS: Final = 3  # their median ignores a single spike

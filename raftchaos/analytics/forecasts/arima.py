@@ -26,6 +26,7 @@ from raftchaos.analytics.series import Floats
 FEW_READINGS: Final = 20
 """Fewer readings, as after a structural break, say too little about their autocorrelation or their best scale."""
 
+# A search among more orders is no more accurate on real series.
 _ARMA_ORDERS: Final = ((0, 0), (1, 0), (0, 1), (1, 1), (2, 0), (2, 1))  # (p, q); AR(2) can describe cycles
 _MAX_DIFFERENCES: Final = 2
 _KPSS_ALPHA: Final = 0.05
@@ -70,7 +71,7 @@ class Arima:
     """The parameters of a fitted model.
 
     The constant is not one of them. It is part of the state, so that the Kalman filter estimates it from the readings
-    and includes its uncertainty in each forecast.
+    and includes its uncertainty in each forecast. That uncertainty dominates the intervals of a short series.
     """
 
     order: Order

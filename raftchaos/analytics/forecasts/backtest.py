@@ -6,6 +6,12 @@ A *backtest* makes forecasts from past moments, the *origins*, and compares them
 The level and the drift at an origin come from the readings before it, and the seasons from the cycles before the
 target. The order of the model, its few coefficients, and the smooth trend around which the seasons are measured come
 from the whole series: estimating them at every origin would take hundreds of fits.
+
+With few cycles, STL absorbs much of the noise into the seasons. The intervals are therefore too narrow if the backtest
+uses the seasons of STL, and also if it takes them from all other cycles instead of the earlier ones.
+
+The model ignores outliers, but its intervals must not: a third of the hourly orders of a shop count as outliers,
+because its nights are so calm. Only the outliers that do not recur are left out, so one outage widens nothing.
 """
 
 from dataclasses import dataclass

@@ -3,7 +3,11 @@
 A *clean-up* suddenly undoes what has accumulated: used bytes drop, or free bytes jump. A few of them are often about
 equally far apart, and would pass for a season, although nothing says that the next one will come in time. They are
 therefore removed before a series is analyzed, like the interventions of Box & Tiao 1975. A job that runs at the same
-time of most days is not removed, since the daily season predicts it.
+time of most days is not removed, since the daily season predicts it. As a clean-up, such a job would make the forecast
+of a healthy disk "full in two days" forever.
+
+A drop counts only if nothing within a day of it rose nearly as much in six hours. That excludes temporary files,
+outages and the daily peaks of traffic.
 """
 
 from collections.abc import Sequence

@@ -15,6 +15,10 @@ takes about a millisecond for two weeks of readings. Its principle is to expect 
 
 After changing a constant, run the parts `disks` and `real_disks` of `benchmarks/analytics.py`. The latter has an option
 that chooses the constants with each source of disks left out in turn.
+
+Real disks grow at one pace for days and then change it, or grow in bursts. The latest rise would suit only the first
+kind, and a fixed window only the second. Their paces also change in ways that no history shows. So the estimate gives
+no probability, and even perfectly steady growth gets a range from half to twice the expected time.
 """
 
 import math
@@ -27,7 +31,10 @@ from raftchaos.analytics.forecasts.peaks import COMPARABLE_RATIO, NEGLIGIBLE_HEA
 from raftchaos.analytics.series import Floats
 
 MIN_RISE: Final = 1 / 3
-"""The share of the headroom by which a resource must have risen before that rise is continued."""
+"""The share of the headroom by which a resource must have risen before that rise is continued.
+
+A third of what is left is a quarter of the way from the start of the rise to the limit.
+"""
 _MIN_RISE_SECONDS: Final = 180  # A briefer rise may be a program that starts. It must be as large as the headroom.
 _MIN_STEPS: Final = 3  # With fewer, nothing is left of a rise without its steepest part.
 _REPETITIONS: Final = 2  # A steep rise that has come back this often, at the same size, is a batch job.
@@ -37,7 +44,7 @@ _MAX_LEVELS: Final = 2000  # This bounds the cost, and hardly affects the result
 
 
 class Calibration(NamedTuple):
-    """The constants that were chosen on real disks."""
+    """The constants that were chosen on real disks, by `benchmarks/analytics.py real_disks --hold-out`."""
 
     trimmed_share: float = 1 / 14
     """The steepest part of a regime, which its pace leaves out, lasts for this share of it."""

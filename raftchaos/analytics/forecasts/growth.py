@@ -2,6 +2,9 @@
 
 The error of a false drift grows with the horizon, so a drift counts only if it would have predicted the past growth
 clearly better than no drift. The input is one level for each hour, without clean-ups and with NaN for gaps.
+
+Growth is measured between whole days, so that no daily season can pass for it. Growth that is small beside the changes
+from day to day, as beneath a strong weekly season, is missed.
 """
 
 import math
@@ -125,7 +128,13 @@ def _without_shifts(increments: Floats) -> Floats:
 
 
 def _changed_growth(levels: Floats, day: int) -> Growth | None:
-    """Return the latest rate, if growth has begun, sped up or ended in a way that the earlier days never showed."""
+    """Return the latest rate, if growth has begun, sped up or ended in a way that the earlier days never showed.
+
+    Such growth cannot win a backtest over two weeks. It counts if `_PARTS` consecutive parts all depart from the
+    earlier rate, so a rise has to last for eight hours before it is continued. The parts must also have no setback.
+    Without that condition, ordinary traffic at times gets a drift, with a much larger error than that of repeating
+    yesterday.
+    """
     windows = np.lib.stride_tricks.sliding_window_view(np.pad(levels, _BRIEF_HOURS, mode="edge"), 2 * _BRIEF_HOURS + 1)
     smoothed = np.where(np.isfinite(levels), row_medians(windows), np.nan)
     for part, excess in _sustained_departures(smoothed, day):

@@ -31,7 +31,10 @@ class LongRangeForecast:
     """The forecast of a series without further clean-ups."""
 
     path: ForecastPath
-    """Each of the first steps, and of later ones the peaks and troughs. It is not clipped to what the metric can be."""
+    """Each of the first steps, and of later ones the peaks and troughs. It is not clipped to what the metric can be.
+
+    Hourly means would miss the peak before a nightly job, at which such a disk first fills.
+    """
     drift_per_second: float
     """The slope of the forecast without its seasons, or 0 if the model has none."""
     cleanups: tuple[Cleanup, ...]

@@ -4,7 +4,11 @@ Periods and the horizon are numbers of steps.
 
 Several days of readings at short steps get the model of the module `aggregated`, and all other series `StlArimaModel`.
 With one period, its result equals that of statsmodels' `STLForecast`. That class is not used because it supports only
-one period, and no gaps.
+one period, and no gaps. A test compares the two. A seasonal ARIMA is not used either, because it would need a state as
+long as the period: 1440 for a day of minutes.
+
+Where fluctuations grow with the level, logarithms take the place of a multiplicative model. The model is then additive
+on one scale, and has intervals in closed form.
 """
 
 import math
@@ -141,6 +145,10 @@ def naive_forecast(model: ForecastModel, horizon: int) -> Floats:
 def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None) -> ForecastModel:
     """Fit a seasonal decomposition (STL or MSTL) and ARIMA to a series, and calibrate the intervals by a backtest.
 
+    The choice between the two models follows from the step and the length alone, since fitting both would cost eight
+    times as much. `StlArimaModel` fits ARIMA to the latest 1000 readings at most, and would take the slope of those few
+    days of fine readings for a drift.
+
     Args:
         series: At least 10 readings; gaps and outliers are missing values. The latest `MAX_HISTORY` steps are used.
         horizon: The number of steps to calibrate the intervals for, from 1 to `MAX_HORIZON`.
@@ -248,9 +256,10 @@ def _fit_logarithms(
 ) -> tuple[Components | None, Selection] | None:
     """Return the decomposition of the logarithms and their model, or None if the original scale is the better one.
 
-    The readings support the logarithms only within the range that they cover. An interval that is much wider grows
-    exponentially with no evidence for it, so such a model is rejected. So is one that would turn a straight rise into
-    exponential growth, which the AICc prefers if only the noise grows with the level.
+    The readings support the logarithms only within the range that they cover. An interval that reaches further than the
+    ratio of the largest reading to the smallest grows exponentially with no evidence for it, so such a model is
+    rejected. So is one that would turn a straight rise into exponential growth, which the AICc prefers if only the
+    noise grows with the level.
     """
     if np.nanmin(values) <= 0 or np.isfinite(values[start:]).sum() < FEW_READINGS:
         return None
@@ -279,7 +288,9 @@ def _is_straight(logarithms: Floats) -> bool:
 def _prefers_log_scale(adjusted: Floats, log_adjusted: Floats, logarithms: Floats) -> bool:
     """Return whether a model fits the logarithms better than the original values, judged by the AICc.
 
-    The Jacobian of the log transform is added to make the two AICc values comparable (Box & Cox 1964).
+    The Jacobian of the log transform is added to make the two AICc values comparable (Box & Cox 1964). It leaves out
+    the readings that differencing consumes. If it were summed over all readings, the logarithms would lose wherever the
+    values are above 1.
     """
     # Sum over the readings that the likelihood covers.
     jacobian = 2 * float(logarithms[np.isfinite(logarithms)][SMOOTHING_WITH_DRIFT.diffuse_states :].sum())

@@ -9,6 +9,12 @@ rises if their peaks grow. That is right only for falls that will come again, so
 | any other repeated one, however near the limit | a routine | it stays |
 | single and sudden | a clean-up that may not come again | the rises on both sides are joined |
 | single and no faster than its rise | a load that has receded | it is cut out together with its rise |
+
+A large, sudden fall from near the limit looks the same whether it was a kill or a rotation. It is never a routine,
+however often it comes, because missing a kill is worse.
+
+Expecting only repeated falls has a price. A disk that is cleaned about once in two weeks has only one clean-up in its
+history, and then alerts. A large log that rotates can raise a warning in each of its first two cycles.
 """
 
 import math

@@ -7,7 +7,9 @@ Outliers hide seasons, but only the seasons tell an outlier from a recurring pea
 3. Subtract a robust estimate of the season from all readings, and decide anew which of them are outliers.
 
 STL's own option `robust` cannot replace this. In statsmodels 0.15.0, it sometimes puts a large outlier into the season
-instead of the remainder: in 3 of 20 clean daily waves with one reading that was 100 standard deviations off.
+instead of the remainder: in 3 of 20 clean daily waves with one reading that was 100 standard deviations off. That
+happens because the outlier distorts its phase so much that the nearby values of that phase all get the weight 0. A
+forecast would then repeat an outage.
 """
 
 from collections.abc import Sequence

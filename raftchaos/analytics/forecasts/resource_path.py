@@ -1,4 +1,9 @@
-"""Draws the path of a resource that runs out, from the trend of its peaks and its seasons, and reads its crossing."""
+"""Draws the path of a resource that runs out, from the trend of its peaks and its seasons, and reads its crossing.
+
+Each of the estimate's times gives a line through the peaks. The model's seasons hang below that line, so a nightly job
+reaches the limit at night. The crossing of the path can therefore be up to a cycle earlier or later than the estimate's
+own time, on which a warning depends.
+"""
 
 from statistics import NormalDist
 from typing import Final, NamedTuple

@@ -7,6 +7,10 @@ follows a sudden change only after minutes, so until then the short window of th
 
 An assessment fits no model, and is repeated for every new reading. The forecast that it uses may be minutes old, so it
 counts only while the newer readings and the current regime agree with it.
+
+A sudden breach must last for a minute, or two for the CPU. Announcing the former takes 70 to 90 s, or less on a new
+peer. The warning ends 40 to 60 s after the repair. With less than about one request in ten seconds, or a breach that
+hardly exceeds the noise, both take several minutes.
 """
 
 import itertools
@@ -60,6 +64,8 @@ _BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repea
 _BREACH_WINDOWS: Final = (CURRENT_READINGS, 30)  # A large excess shows in a few readings; a small one needs more.
 _NEWEST_SECONDS: Final = 300  # The recent readings of a host end less than this long ago.
 _BURST_READINGS: Final = 60
+# A *burst* is too brief for a breach. Recurring ones make a series uncertain, and raise no alert. To alert on their
+# average, a query needs a longer range.
 _MIN_BURSTS: Final = 3  # Fewer bursts within these readings are outliers, and no pattern.
 _Z_80: Final = NormalDist().inv_cdf(0.9)  # The half-width of an 80 % interval, in standard deviations.
 

@@ -1,8 +1,13 @@
 """Checks the readings of a host against its forecasts while no analyst runs. This module does not import numpy.
 
 A *cached insight* is an insight together with its forecast and its latest readings. While new readings agree with it,
-`carried_forward` keeps the insight current. Once `needs_assessment` is true, only the analyst can say what they mean.
-This module never raises or ends a warning. It asks for an assessment early enough for the analyst to do so.
+`carried_forward` keeps the insight current. Even a lasting breach thus needs no analyst. Once `needs_assessment` is
+true, only the analyst can say what they mean. This module never raises or ends a warning. It asks for an assessment
+early enough for the analyst to do so.
+
+A forecast's interval alone would not be enough for that. The interval of a calm disk has no width, and a rise that
+follows its forecast still reaches the limit. The check therefore tolerates a share of the headroom, and also looks for
+a crossing and for a rise. A change that is too slow for it is noticed at the next fit.
 """
 
 from collections import defaultdict
@@ -28,7 +33,10 @@ _TOLERATED_HEADROOM: Final = 0.1
 """The share of the headroom by which a level may leave its interval, which has no width for an idle disk."""
 _MIN_TOLERANCE_PERCENT: Final = 0.5
 _FILLED_HEADROOM: Final = 0.2
-"""A rise by this share of the headroom needs an assessment, which can warn of a rise from a share of 0.25 on."""
+"""A rise by this share of the headroom needs an assessment, which can warn of a rise from a share of 0.25 on.
+
+That is because an assessment continues a rise for at most three times as far as it has come.
+"""
 _STILL_FILLING_HEADROOM: Final = 0.01  # A rise that can cause a warning is at least twice as fast.
 _CPU_BREACH_SECONDS: Final = 100  # An assessment announces a breach of the CPU's limit after two minutes.
 _RECOVERY_SECONDS: Final = 30

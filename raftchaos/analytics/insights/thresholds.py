@@ -83,7 +83,11 @@ def current_value(series: Series) -> float:
 
 
 def baseline_with_limits(metric: MetricDescriptor, series: Series, limits: tuple[Limit, ...]) -> Baseline:
-    """Return the usual range of a series with at least two readings, with exactly the given limits."""
+    """Return the usual range of a series with at least two readings, with exactly the given limits.
+
+    A query gets no default limit, because its unit is unknown. A limit from its history would also alert for some of a
+    thousand series every day.
+    """
     readings = _reference_readings(metric.kind, series)
     low, high = np.quantile(readings, _USUAL_RANGE_QUANTILES).tolist()
     # Most readings of a low error ratio are 0, so their median would understate it. A winsorized mean does not.

@@ -113,6 +113,10 @@ class TrackedSeries(ABC):
         """The reason why there is no insight to report, or None if there is one.
 
         If the history was cut short, an insight with the status OK is withheld, since the lost part may show a rise.
+        Three hours of a volume that has filled for weeks show none. Joining the series to its predecessor would need a
+        guess that may mix two resources. The evidence of time is enough to withhold the status, since a mistake costs
+        no more than three days without "No action needed". A series that is simply new has lost nothing, and says how
+        far it looks ahead.
         """
         if isinstance(self.outcome, NoInsightReason):
             return self.outcome

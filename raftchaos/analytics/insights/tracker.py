@@ -18,6 +18,8 @@ from raftchaos.common.errors import RaftchaosError
 
 log = logging.getLogger("raftchaos.analytics")
 
+# Refits come in rounds, since each start of statsmodels costs as much as a dozen fits. Without this limit, early refits
+# could keep a core busy.
 _MAX_EARLY_REFITS: Final = 10  # In one round. This bounds the cost of an outage that moves every series.
 
 
@@ -108,9 +110,9 @@ class InsightTracker:
     def _waiting_for_fit(self) -> list[TrackedSeries]:
         """Return the series whose fit is due, in a fair order.
 
-        Recorded series and the series of objectives take turns. Within each group, the oldest fit is renewed first,
-        and a series without one comes before all others. Among those, the objective with the fewest fitted series comes
-        first, and then the series that is nearest to its limit.
+        Recorded series and the series of objectives take turns. Within each group, the oldest fit is renewed first, and
+        a series without one comes before all others. Among those, the objective with the fewest fitted series comes
+        first, and then the series that is nearest to its limit. A new objective thus does not wait for a large one.
         """
         fit_counts = Counter(series.objective for series in self._all_series() if series.fit_attempted_at is not None)
 

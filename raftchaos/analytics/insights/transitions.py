@@ -5,6 +5,9 @@ multiwindow alert (Google, *The Site Reliability Workbook*, chapter 5), a short 
 going on right now. These *short readings* are noisy and not normally distributed, so a run test judges them: the newest
 must all be on one side of a threshold, in a run that would be unlikely given the readings before it. The readings that
 give the level are called *long readings* here.
+
+Without the short window, the median of five minutes would announce an outage of three minutes only after its repair. A
+shorter level would be too noisy for gradual changes, so the short window overrides the level only after a jump.
 """
 
 import itertools

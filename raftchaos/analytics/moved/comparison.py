@@ -244,6 +244,7 @@ def _readings_under_faults(readings: Sequence[float], timeline: Timeline) -> lis
     """Return the readings of the runs that begin during the faults.
 
     If the faults were too short for a run, or the service was frozen, a run may begin with the first scrape after them.
+    Runs that begin later do not count, since each further reading adds moves by chance.
     """
     during = readings[timeline.during]
     last_run = during[1:][-timeline.run_length :]  # The first reading may be a sample from before the faults.
@@ -266,7 +267,10 @@ def _history_without_faults(readings: Sequence[float], timeline: Timeline) -> li
 
 
 def _baseline_at_start(readings: Sequence[float], history: Sequence[float], timeline: Timeline) -> _Baseline:
-    """Return the baseline. If an earlier fault has left the series at another level, the comparison starts there."""
+    """Return the baseline. If an earlier fault has left the series at another level, the comparison starts there.
+
+    A repeated experiment thus shows the second leak, and not the first.
+    """
     baseline = _Baseline.of(history)
     latest = _known_readings(readings[: timeline.during.start])[-1]
     return baseline.shifted_to(latest) if baseline.is_unusual(latest) else baseline

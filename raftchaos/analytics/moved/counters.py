@@ -2,6 +2,9 @@
 
 A counter never returns to an earlier value, so its rate is compared. Many counters lack the suffix `_total`, and some
 have no declared type either. Their readings must then show what they are.
+
+A leak and a counter of rare events have the same shape. Only a declared type, a known name or rises without a fault
+tell them apart. Without any of these, the report says so.
 """
 
 import math

@@ -1,4 +1,8 @@
-"""A series that counts the days until a date. Its crossing is exact, and known from its first reading."""
+"""A series that counts the days until a date. Its crossing is exact, and known from its first reading.
+
+A date is a countdown in days so that limits, probes and charts work as for any series, and only the forecast is
+replaced.
+"""
 
 from typing import Final
 

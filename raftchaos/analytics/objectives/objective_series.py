@@ -2,6 +2,8 @@
 
 Models and trends see only the readings that no fault affected. A breach is judged by all readings, and needs no model:
 the user has set the limit, and the service's clients suffer whatever the cause is.
+
+A reading at the limit counts as beyond it, so an objective that allows no errors needs a small limit above 0.
 """
 
 import math
@@ -30,6 +32,7 @@ from raftchaos.analytics.series import Series
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind
 from raftchaos.common.system.clock import Clock
 
+# An assessment takes 10 ms, which is too much for each reading of hundreds of series.
 _PACE: Final = Pace(
     assessment=300.0,  # Each new reading is still compared with the limits at once.
     prompt_assessment=55.0,  # With each minute's reading, even if that comes a little early.

@@ -89,7 +89,9 @@ class Ring:
         """Return the slot for time `at`, or None if the ring does not retain that time. `present` is the current time.
 
         The slot is cleared if it holds an older bucket. It is also cleared if its bucket is more than
-        `limits.MAX_EVENT_CLOCK_SKEW` in the future, since such a bucket was written while the clock was wrong.
+        `limits.MAX_EVENT_CLOCK_SKEW` in the future, since such a bucket was written while the clock was wrong. An event
+        for an older bucket than the one in its slot is late. Together, these rules are enough to handle jumps of the
+        clock.
         """
         number = int(at // self.step)
         slot = number % self.size

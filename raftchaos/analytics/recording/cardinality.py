@@ -17,7 +17,10 @@ from raftchaos.measurements.traffic_bucket import OTHER
 _HALF_LIFE_SECONDS: Final = 3600.0
 _RESELECT_INTERVAL_SECONDS: Final = 60.0
 _HYSTERESIS_FACTOR: Final = 1.5
-"""An endpoint replaces a selected endpoint only if it is this many times as busy, so the two do not keep swapping."""
+"""An endpoint replaces a selected endpoint only if it is this many times as busy, so the two do not keep swapping.
+
+Each swap would leave a gap in the series of both.
+"""
 NO_NAME = -1
 """The ID of the empty name, which means that an event has no value in this dimension."""
 
@@ -184,7 +187,8 @@ class NameTable:
 class _IdLookup(dict[str, int]):
     """A dict that assigns an ID to a missing name on lookup.
 
-    Known names then need only a dict lookup, which is several times faster than a call to a Python method.
+    Known names then need only a dict lookup, which is several times faster than a call to a Python method. These
+    lookups are most of the cost of an event.
     """
 
     def __init__(self, assign_id: Callable[[str], int]) -> None:

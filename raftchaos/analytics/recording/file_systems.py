@@ -1,6 +1,9 @@
 """Finds the writable local file systems, and measures how full they are.
 
 The mount table is read for every sample, since mounts come and go. In a container, it shows the container's volumes.
+
+Blocks and inodes are separate metrics. The larger of the two shares would need one fit less, but would hide a leak of
+inodes until it had overtaken the blocks.
 """
 
 import contextlib

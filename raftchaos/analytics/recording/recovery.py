@@ -1,7 +1,8 @@
 """Measures how long the traffic stayed affected after each injected fault.
 
 Requests that a fault held up finish after it, and clients retry or work off a backlog. How long that takes depends on
-the service. A fixed margin would be too short for some services, and would discard most of the data of the others.
+the service. A fixed margin would be too short for some services, and would discard most of the data of the others. A
+margin of two minutes would turn faults during 4 % of the time into gaps in 42 % of the minutes.
 """
 
 from collections.abc import Sequence

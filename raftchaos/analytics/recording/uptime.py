@@ -32,7 +32,8 @@ class Uptime:
     closes it. The parameter `present` of the methods is the current time.
 
     If traffic arrives as a stream that reports every second, the open span is known only up to the *watermark*, the end
-    of the newest second that has been read (Akidau et al. 2015, "The Dataflow Model").
+    of the newest second that has been read (Akidau et al. 2015, "The Dataflow Model"). An analyst that has fallen
+    behind therefore sees a gap, and not a stop of the traffic.
     """
 
     def __init__(self) -> None:

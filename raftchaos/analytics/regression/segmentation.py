@@ -7,6 +7,10 @@ break must explain the readings better than slowly wandering noise does. Reading
 because latencies and error rates vary more when they are high.
 
 This module needs only numpy, so the analyst can use it for every new reading without loading statsmodels.
+
+One straight line would not do: around it, a calm followed by a rise looks like noise with ρ near 1, in which no slope
+is significant. The segments are continuous unless a jump is needed, because starting at the known earlier level halves
+the standard error of a young slope.
 """
 
 import math

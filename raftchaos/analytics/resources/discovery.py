@@ -1,7 +1,12 @@
 """Looks for each entry of the catalog in a Prometheus, and decides what a group of objectives should become.
 
 Repeating a discovery must lose nothing that the user relies on. So an objective keeps its limits, and outlasts an
-outage of its exporter, which often comes exactly when the resource has run out.
+outage of its exporter, which often comes exactly when the resource has run out. An absent resource is therefore removed
+only after a day. mysqld_exporter, for example, reports nothing once the connections have run out.
+
+The saved objectives are the only memory of limits. Their limits win over the default, and a limit that the user names
+wins over them. An entry of the catalog has no limit of its own, since a change to it could not be told from a change by
+the user.
 """
 
 import itertools

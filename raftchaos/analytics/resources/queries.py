@@ -1,4 +1,8 @@
-"""The PromQL of an entry of the catalog."""
+"""The PromQL of an entry of the catalog.
+
+An entry names only a usage and a capacity, and one template makes the query. So every entry drops the labels that would
+cut a history, and the capacities that stand for none.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -18,7 +22,9 @@ _LAST_KNOWN_RANGES: Final = ("[15m:15s]", "[15d:15m]")
 def objective_query(entry: ResourceEntry, matchers: Sequence[str] = ()) -> str:
     """Return the query for the used share, or the days left, of each resource that has a limit.
 
-    A resource whose target fails is NaN, which tells it from one that has been removed.
+    A resource whose target fails is NaN, which tells it from one that has been removed. A range in the query could also
+    tell a full MySQL from a removed one. But it would be read every 15 seconds, and would extend each fault by its
+    length. With NaN, the analyst has the last value, and a restart finds it in the history.
 
     Args:
         matchers: Label matchers such as `pod=~"a.*"`, which select a part of the resources.

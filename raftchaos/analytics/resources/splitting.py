@@ -4,6 +4,8 @@ Each decision is a regular expression, which one branch must match and the other
 exactly one part, also a series that appears only later. Lists of values would miss those, and outgrow a query.
 
 A changed query loses its readings and its warnings, so a tree keeps its decisions, and only grows at its leaves.
+
+The matchers of a part go into every selector of its query, so that Prometheus reads each series only once.
 """
 
 import re

@@ -35,6 +35,8 @@ def find_cascades(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
 
     A cascade's `affected` lists one series of each objective, in order. It is expected if all of its incidents are.
     """
+    # The incidents come from several peers, and have no counts of requests. Only their times are left as evidence, so
+    # the more incidents there are, the longer or more severe a chain must be.
     incidents = [anomaly for anomaly in anomalies if STEP_EVIDENCE in anomaly.evidence]
     if not incidents:
         return []

@@ -1,6 +1,13 @@
 """Finds the trend of a series: the direction and rate of its current regime, with their confidence, and its changes.
 
 Long series are downsampled first, which bounds the cost of the quadratic Mann-Kendall test.
+
+The test, the rate, its interval and the confidence all use the same correction for autocorrelation, the effective
+sample size, so that they cannot contradict each other. The slope of the last regime is tested against the noise of all
+readings.
+
+"Stable" is the result of an equivalence test. A slope that is not significant may still be large, so its whole interval
+must be irrelevant.
 """
 
 import functools
@@ -275,7 +282,8 @@ def _change_point(readings: _Readings, begin: int, point: int, end: int) -> Chan
 def _latest_change(readings: _Readings, regime: Regime, direction: TrendDirection) -> wording.Change | None:
     """Return the rise or fall of the current regime, or else the change that led to it.
 
-    The result is None if the series has only one regime, or if the readings do not show the change.
+    The result is None if the series has only one regime, or if the readings do not show the change. The change quotes
+    readings, which the line only selects. A fitted value may never have occurred, such as 102 % of memory.
     """
     if regime.start == 0:
         return None
