@@ -13,6 +13,11 @@ from raftchaos.experiments.validation.loader import load_documents, resolve
 ROOT = Path(__file__).parents[4]
 README = ROOT / "README.md"
 PAGES = {str(path.relative_to(ROOT)): path.read_text() for path in [README, *sorted((ROOT / "docs").rglob("*.md"))]}
+DESIGNS = [
+    str(path.relative_to(ROOT))
+    for package in ("cli", "raftchaos")
+    for path in sorted((ROOT / package).rglob("DESIGN.md"))
+]
 EXPERIMENTS = [
     pytest.param(text, id=f"{name}-{number}")
     for name, page in PAGES.items()
@@ -61,6 +66,7 @@ def test_the_readme_is_short() -> None:
     assert len(README.read_text().split()) <= 600
 
 
-def test_the_design_of_the_scan_has_room_only_for_principles() -> None:
-    """Each rule belongs in the docstring of its check, or of the module that implements it."""
-    assert len((ROOT / "raftchaos/scan/DESIGN.md").read_text().split()) <= 2000
+@pytest.mark.parametrize("name", DESIGNS)
+def test_a_design_has_room_only_for_decisions_that_span_modules(name: str) -> None:
+    """Any other reason belongs beside its code, in a docstring or a comment."""
+    assert len((ROOT / name).read_text().split()) <= 2000
