@@ -26,6 +26,6 @@ The method combines STL, the seasonal-trend decomposition using LOESS, with an A
 into the API's types, and `wording` writes the sentences that those types contain. Start reading at `model.fit_model`.
 
 Fitting a model holds the GIL for too long to share a process with Raft. This package therefore runs only in the
-analyst. statsmodels is imported lazily, on its first use, because the import takes seconds and 150 MiB.
+analyst. statsmodels is imported inside the functions that need it, because the import takes seconds and 150 MiB.
 `lazy_libraries` shortens that import.
 """
