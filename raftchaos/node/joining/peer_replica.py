@@ -182,6 +182,8 @@ class PeerReplica(Replica):
             return
         config = self.config
         registered_incarnation = message["incarnation"]
+        # The comparison is with the last start that tried to register. Starts that found no leader would otherwise hide
+        # a later start in the registry.
         is_unknown_start = (
             registered_incarnation > config.previous_registration and registered_incarnation != config.incarnation
         )

@@ -7,6 +7,22 @@ correction.
 
 The journal's `stable_index` is the last entry that is synced to disk. The `verified_index` is the last entry that is
 known to match the leader's log. A configuration's `index` is the entry that last changed it.
+
+| without this correction | the library can |
+|---|---|
+| `is_from_earlier_term` | commit an entry that no majority has |
+| `adopt_later_term` | keep a deposed leader in office |
+| `VoteTally` | elect two leaders |
+| `keep_matching_entries`, `needs_snapshot` | delete acknowledged entries |
+| `limit_commit_index` | apply a deposed leader's writes |
+| `acknowledgeable_index` | lose writes in a power cut |
+| `countable_index`, `leader_may_tick`, `sync_before_committing_alone` | lose writes in a power cut |
+| `index_after_rejection` | keep a follower behind for minutes |
+| `protect_committed_entry` | hide diverged states |
+| `ChunkSequence` | install a damaged snapshot |
+| `previous_change_is_committed` | create two disjoint majorities |
+| `may_send_entries` | leave two voters without a leader for good |
+| `take_voters_from_log` | count the wrong majority |
 """
 
 from raftchaos.common.errors import HostEnvironmentError

@@ -14,6 +14,11 @@ If the other voters do not form a majority, the confirmation entry is never comm
 
 A peer that has *moved* to a new address may be a copy whose original has gone on voting, so it recovers in the same
 way. It has lost nothing if it is no copy, so an operator can end that recovery with `raftchaos node confirm-move`.
+
+A restored peer that is the only member in its own log cannot know whether others have joined since. It waits
+`CONTACT_TIMEOUT` for them to connect. If one of them knows a later committed configuration, it catches up like any
+restored voter. Otherwise it continues alone. If they return later, it stops, provided that it is still the only voter.
+Once it has gained members of its own, there are two clusters.
 """
 
 import logging

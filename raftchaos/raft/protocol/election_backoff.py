@@ -5,7 +5,13 @@ in turn. That pause is unknown, so the timeout doubles while elections recur, as
 detector of Chandra and Toueg (1996). It halves again once the leader has been punctual for a while.
 
 A leader on an overloaded host is usually late many times before it is too late. So the timeout also grows, by a smaller
-factor, as a precaution when several heartbeats are late.
+factor, as a precaution when several heartbeats are late. Moving work to another thread or process would not keep the
+leader punctual, because Linux shares a processor among sessions or cgroups first.
+
+Four limits grow together, because each of them alone would depose a slow leader: the follower's election timeout, the
+time in which it refuses pre-votes, the time after which a leader without answers steps down, and the time after which a
+silent connection is closed. Heartbeats and keepalives keep their intervals, so a peer with a short timeout can follow
+one with a long timeout. A leader whose process dies closes its connections, and is replaced as quickly as ever.
 
 Each peer decides by itself, from the terms and messages that it sees. Peers need not agree, because timeouts affect
 only when a leader is replaced. DESIGN.md explains why leases do not depend on them.
@@ -26,11 +32,17 @@ MAX_FACTOR: Final = 8
 A leader that pauses for longer lets the leases expire, so waiting for it would gain nothing.
 """
 PRECAUTION_FACTOR: Final = 3
-"""The factor after late heartbeats. It is the largest at which a failover still ends before the leases expire."""
+"""The factor after late heartbeats. It is the largest at which a failover still ends before the leases expire.
+
+With the default timeout, such a failover takes at most about 1.8 s.
+"""
 CALM_SECONDS: Final = 30.0
 """The timeout halves after this long without an election, and without a silence that half of it would not cover."""
 _MIN_USEFUL_TERM_SECONDS: Final = 4.0
-"""A term is *short* if its leader was lost sooner. A new leader needs about this long to give its first verdict."""
+"""A term is *short* if its leader was lost sooner. A new leader needs about this long to give its first verdict.
+
+With the time to notice the loss, elections form a series if they are less than 4.6 s apart by default.
+"""
 _SHORT_TERMS_BEFORE_BACKOFF: Final = 2
 """The backoff begins after this many short terms in a row. A single one may be a split vote."""
 _LATE_CONTACTS_BEFORE_PRECAUTION: Final = 3

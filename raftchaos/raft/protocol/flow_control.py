@@ -8,6 +8,9 @@ still in flight. This module limits the unacknowledged bytes for each follower (
 Commits do not depend on observers, so all observers share a fixed budget of messages per second. When there are many
 writes, each message to an observer carries more entries. While there are none, an observer that has the whole log gets
 heartbeats ever more rarely.
+
+Connections do not lose messages, so such an observer needs heartbeats only as a fallback. A leader tells the observers
+when it steps down, and a new leader contacts them at once.
 """
 
 import math

@@ -7,6 +7,12 @@ clears the flag only after it has stored everything anew.
 
 The connections stay open, so halts still reach the peer. It also tells the others about its disk. They can then name
 the cause, and replace a leader without waiting for an election timeout. Safety does not depend on that message.
+
+The replica does not resume by itself. The peer's disk check calls `retry_storage` when there is enough space. Entries
+whose write had failed are stored then, which is why their proposers were told `OutcomeUnknown`.
+
+A peer that starts on a full disk cannot store its new incarnation. It starts suspended, and stores the incarnation
+before it resumes.
 """
 
 import logging

@@ -138,7 +138,11 @@ class Leader:
         self._transfer_requested = bool(outgoing)
 
     def hand_over_if_disk_is_stalled(self) -> None:
-        """Ask another voter to take over if this leader's log has not been synced for `DISK_STALL_SECONDS` seconds."""
+        """Ask another voter to take over if this leader's log has not been synced for `DISK_STALL_SECONDS` seconds.
+
+        The library always counts the leader towards a majority, so writes pause while the leader's disk stalls.
+        Heartbeats and confirmed reads continue, so leases hold and no election starts.
+        """
         state = self._state
         if state.journal.is_synced or state.journal.stable_index != self._stable_index:
             self._stable_index = state.journal.stable_index

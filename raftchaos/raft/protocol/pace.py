@@ -6,6 +6,13 @@ and never early to replace a working one.
 
 The voters rest only while all is well. A new entry, a lease, a late reply, the loss of a voter's connection and an
 election each end the rest at once.
+
+Failures are then handled at the full pace, by the usual rules. A voter that is no longer connected does not keep the
+others awake.
+
+The pace cannot be derived from the log, because a lease needs no entry. A change is therefore sent at once. A follower
+that misses the beginning of a rest has lost its leader anyway. One that misses the end delays a failover by at most its
+long timeout, which counts from before the lease began, and is shorter than a lease.
 """
 
 import math

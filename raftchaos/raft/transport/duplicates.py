@@ -3,6 +3,11 @@
 The *incumbent* has the current connection, and the *rival* has just sent its hello. Usually the rival is the same peer
 after a crash, and the incumbent's connection is dead. To find out, the incumbent gets a probe. A directory is locked by
 its process, so a reply proves that there are two directories.
+
+The registered process keeps the connection for as long as it answers a probe. A process that started later is then told
+to exit. It marks its directory, because a service manager would otherwise restart it until it hits a moment in which
+the original is down. One that started earlier was replaced while it was cut off. It keeps running without a vote, and
+takes its place back when the other falls silent.
 """
 
 from collections.abc import Callable

@@ -9,6 +9,9 @@ only from the current connection, and lost frames are not resent after a reconne
 Each side closes a connection that stays silent although it has asked for a keepalive. That takes about a second between
 voters, and on the side of an observer that has a task. Voters wait much longer for an observer, and so does any peer
 that rests.
+
+Each side asks for the keepalives that it needs, so the two need not agree on a timeout. A resting leader and its
+followers still notice each other's loss by the heartbeats.
 """
 
 import asyncio
