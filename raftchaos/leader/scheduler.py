@@ -1,4 +1,7 @@
-"""The cron scheduler, which starts the tasks of schedules, and the runs of suites, when they are due."""
+"""The cron scheduler, which starts the tasks of schedules, and the runs of suites, when they are due.
+
+Missed firings do not pile up. Only the last one counts, and only within `startingDeadlineSeconds`.
+"""
 
 import logging
 from collections.abc import Awaitable, Callable

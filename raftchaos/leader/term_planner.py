@@ -8,6 +8,11 @@ The slowest part of a verdict, the `ReachAnalysis`, has a second thread. The pla
 tasks, so a breach never has to wait for another task's verdict before its faults are reverted.
 
 An exception in the evaluation is logged, and ends the tasks that it concerns (see `planning.after_error`).
+
+The result of an analysis is used only if the task and its runs are unchanged.
+
+Processes would avoid Python's global lock. But each new leader would have to start one and copy the state to it, and on
+a busy host that takes longer than the verdict.
 """
 
 import logging

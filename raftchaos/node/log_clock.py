@@ -1,6 +1,12 @@
 """Log time: a wall clock that does not jump while tasks run.
 
 The leader uses log time for the timestamps in the Raft log, and for planning.
+
+Every pong passes log time to the peer that may lead next. After a change of leader, it therefore stands still for no
+longer than a pong took. Without a task or a suite run, the leader uses its wall clock, so a clock that was a day ahead
+and was corrected delays nothing.
+
+One limit remains: after the whole cluster restarts, a wall clock that is ahead ends tasks early.
 """
 
 from typing import Final

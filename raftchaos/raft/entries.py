@@ -75,6 +75,8 @@ class MemberChange(NamedTuple):
     """The `HOST:PORT` at which the peer accepts Raft connections, or empty if it is no member afterward.
 
     A voter that is removed with an address is *demoted*: PySyncObj no longer counts it, and it remains an observer.
+    A removal followed by an addition would leave a moment in which the peer is no member, and a new leader would not
+    know that it should be one.
     """
 
     def encode(self) -> bytes:

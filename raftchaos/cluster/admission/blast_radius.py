@@ -1,6 +1,12 @@
 """Enforces the blast radius: decides whether one more run may start, given the faults that may be active.
 
 A fault's *matcher* selects the traffic that the fault affects.
+
+A task's limits apply only while it has faults of its own. A task that waits while others exceed its limits violates
+nothing. It just gets no grants.
+
+A refused request is recorded on its run. Otherwise the planner could not tell a run that waits its turn from one that
+no node wants.
 """
 
 from collections.abc import Iterable, Sequence

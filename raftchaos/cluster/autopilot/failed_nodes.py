@@ -74,6 +74,10 @@ def _joined_by(node: Node) -> float:
 def judge_rejoin(state: ClusterState, name: str, directory: str, *, is_certificate_expired: bool) -> RejoinOutcome:
     """Decide about a peer that has lost contact with its cluster, and has proved that it is `name`.
 
+    A removed node may rejoin only while it is listed among the former nodes. Its certificate alone would not do, since
+    the list of revocations is bounded too. This is the one place where peers check the dates of the cluster's own
+    certificates.
+
     Args:
         directory: The ID of the peer's data directory.
     """

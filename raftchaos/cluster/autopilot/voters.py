@@ -11,6 +11,13 @@ number of voters alternates between odd and even, and the two directions differ:
 A failed voter is therefore demoted before its successor is promoted, as etcd recommends: three voters of which one has
 failed need only the other two, but four would also depend on the new one. A voter that is about to stop still counts,
 so its successor is promoted first.
+
+A cluster grows by two voters. A second or fourth voter adds no tolerance, and with two, the loss of either host ends
+the quorum. The way from one voter to three, or to another one, still passes through two for a moment. Raft's changes of
+one member cannot avoid that.
+
+One more voter can also fail for good between the last poll and the change. If that is one failure more than the cluster
+tolerates, the return of the demoted voter does not restore the quorum. No order of single changes avoids such a window.
 """
 
 from collections.abc import Sequence
@@ -136,5 +143,8 @@ def _demotion(voters: list[Member], *, among: list[Member]) -> VoterChange | Non
 
 
 def _keeps_ca_key(remaining_voters: Sequence[Member]) -> bool:
-    """Return whether one of these voters has the CA's key. A demoted voter deletes its copy."""
+    """Return whether one of these voters has the CA's key. A demoted voter deletes its copy.
+
+    Without this check, a quick series of replacements could lose the key.
+    """
     return any(voter.has_ca_key for voter in remaining_voters)

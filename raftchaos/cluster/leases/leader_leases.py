@@ -331,7 +331,8 @@ class LeaderLeases:
     def _mark_nodes_with_overdue_runs(self, now: float) -> None:
         """Mark a node as stalled while one of its runs is overdue, so that its lease expires even if it keeps pinging.
 
-        The mark ends with the run. That is safe, because a node whose failure is due is fenced as well.
+        A hung agent could otherwise keep its fault. The mark ends with the run, or it would hit the next task. That is
+        safe, because a node whose failure is due is fenced as well.
 
         A node that is still trying to revert a fault gets extra time to report that the revert failed. If the node were
         declared failed before that report, its run would be recorded as merely interrupted although the fault is still

@@ -11,6 +11,10 @@ A request ID has three parts:
 3. A counter.
 
 The only exception is a request that submits a task. Its request ID is derived from the task's ID alone.
+
+The cache is part of the snapshot, so that a restart does not change which retries are recognized. Refusals are cached
+too: a caller whose submission was refused must not find the task running because a duplicate arrived after a halt was
+lifted.
 """
 
 from collections.abc import Iterable

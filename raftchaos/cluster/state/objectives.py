@@ -2,6 +2,14 @@
 
 The state holds no readings, since Prometheus keeps the history. A *candidate* of an objective is a node that has
 reported that it can run the query: it has the secrets, and reaches the address.
+
+Nodes report their own access, since nobody else knows their secrets and routes.
+
+The division is part of the state. Computed from the nodes alone, it would move unrelated objectives whenever a node or
+a number of series changes, and each move costs a history and a fit. It is updated in the command that fails a node, so
+a takeover needs no further proposal.
+
+A suspension is derived from the owner's token, so revocation, expiry and a restored backup need no rules of their own.
 """
 
 from collections.abc import Mapping, Sequence, Set

@@ -4,6 +4,9 @@ Among a fault's effects, `AFFECTED_COUNTER` counts the requests, processes or re
 
 The leader writes a summary (see `raftchaos.verdicts.assembly.summarizing`), and proposes it with `FinishTask`. It takes
 at most `limits.MAX_FINISHED_TASK_BYTES` bytes.
+
+Summaries are not compressed, because compressed output differs between library versions. Each node keeps the details in
+its own record of the task.
 """
 
 import hashlib

@@ -8,6 +8,8 @@ task. If a reason exceeds its limit, its strings lose their middle. If it is sti
 
 This module runs while Raft commands are applied, so its results must be identical on every peer. It therefore never
 turns a reason into a sentence, because peers that run different releases might word the sentence differently.
+
+For the same reason, the way in which a long text is shortened belongs to the stored format, and must not change.
 """
 
 from typing import Any, Final

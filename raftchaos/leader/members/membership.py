@@ -351,6 +351,9 @@ class MembershipManager:
     async def change_voter(self, change: VoterChange) -> None:
         """Promote or demote a member as the leader, and record why. Call this within `exclusive_change`.
 
+        Raft's own entry has no room for the reason, so a second entry follows it. Both are appended in one tick. They
+        are thus synced and sent together, and no reason is recorded for a change that was not committed.
+
         Raises:
             RaftchaosError: If the change was not made, or its outcome is unknown.
         """

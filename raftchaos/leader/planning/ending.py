@@ -3,6 +3,9 @@
 The leader computes the verdict and the summary from the replicated state, and the state machine only stores them.
 `FinishTask` names the revision of the task that the leader saw. If a cancellation or a late report of a node comes
 first, the command is refused, and the next round of planning computes the verdict again. So does a new leader.
+
+The *revision* is the index of the last entry that changed the task or its runs. A hash of the task would not do, since
+it would depend on the task's encoding, which changes between releases.
 """
 
 from collections.abc import Callable

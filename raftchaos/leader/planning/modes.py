@@ -108,7 +108,11 @@ def skip_reason(nodes: Mapping[str, Node], task: Task, name: str) -> str | None:
 
 
 def _plan_parallel(round_: PlanningRound, progress: Progress) -> list[Command] | None:
-    """Run each step on all target nodes at once. The next step begins when the step has ended on all of them."""
+    """Run each step on all target nodes at once. The next step begins when the step has ended on all of them.
+
+    A lost node does not stop the others. They finish all steps, and then the task fails. A failed fault stops the task
+    immediately, as does a lost step in the modes that assign steps to nodes.
+    """
     return _plan_steps(round_, progress, lambda _step, slot: slot, frozenset({SlotState.FAILED}))
 
 

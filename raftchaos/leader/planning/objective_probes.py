@@ -2,6 +2,9 @@
 
 This happens whenever a task is submitted, also by a schedule or a rerun. A running task keeps the query and the limits
 with which it began. The submitter gains no rights, since they could have written the same probe themselves.
+
+The experiment's digest leaves out what is added here. A retried submission is then the same task, even if a limit has
+changed.
 """
 
 from msgspec.structs import replace

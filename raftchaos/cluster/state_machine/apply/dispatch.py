@@ -3,6 +3,9 @@
 Handlers must be deterministic: they read no clock, use no randomness, iterate in sorted order, and call no library
 whose results differ between releases. They refuse a bad command instead of raising, because an exception would crash
 every replica in turn.
+
+The order matters wherever it is visible, because a restored state holds its dicts in a different order than one that
+was built by applying commands.
 """
 
 from collections.abc import Callable

@@ -2,6 +2,8 @@
 
 Each firing either starts a task or records why none was started. A schedule's owner is the API caller that last saved
 or resumed it.
+
+A schedule has its owner's rights, so each firing checks that the owner's token is still valid.
 """
 
 from collections.abc import Sequence
