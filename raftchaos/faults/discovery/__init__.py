@@ -13,4 +13,7 @@ A node's *inventory* lists its services with their processes and addresses. Faul
 - `lookup_observer` tells `watch` which names were looked up. DNS responses are the only payload that is read.
 - `truncation` limits the size of an inventory that is sent to another node.
 - `join` builds the map.
+
+Nothing watches in the background. A map thus costs nothing until somebody asks, is never out of date, and stays out of
+the Raft log. In return, it lacks the calls that did not happen during the watch, so every map says how long that was.
 """

@@ -1,4 +1,8 @@
-"""Ask Kubernetes, or else the container engine, for the names of this node's containers and the addresses to them."""
+"""Ask Kubernetes, or else the container engine, for the names of this node's containers and the addresses to them.
+
+The addresses come from EndpointSlices and the engine's published ports. Connection tracking would remember pods that
+are gone, and knows nothing of docker-proxy.
+"""
 
 import threading
 import time

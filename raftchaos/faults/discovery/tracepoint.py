@@ -3,6 +3,12 @@
 The tracepoint `sock:inet_sock_set_state` fires within connect(2), so it names the process, however short the connection
 is. It covers all network namespaces, and exists since Linux 4.16. The subscription consists of file descriptors only,
 so it ends with this process. It needs CAP_SYS_ADMIN.
+
+Socket tables miss short connections. A firewall rule sees them, but knows only their user or cgroup, would have to be
+added to every namespace, and would need an undo record.
+
+The same subscription reports forks and new programs, which identify a client that has exited before it could be looked
+up.
 """
 
 import contextlib

@@ -3,6 +3,9 @@
 If the peer is killed while faults are active, a user might then empty the data directory and thus delete the journal.
 The copy, called the *mirror*, lets the peer revert those faults anyway when it next starts. A reboot deletes the
 mirror, but also ends the faults.
+
+The mirror is in the directory of the peer's socket. Without it the faults would stay active, because a stopped process
+or a firewall rule does not say how to revert it.
 """
 
 import contextlib

@@ -6,6 +6,9 @@ reaper and `raftchaos fault revert`.
 A file consists of `MAGIC` followed by checksummed *entries* (see `raftchaos.common.records.checksummed`), each holding
 a MessagePack map. The key `t` of the map holds the entry's type. An `open` entry stores the undo plan of a run, and a
 later `done` entry marks the run as reverted. Together they form the run's *record*.
+
+Only a torn end of the file is tolerated: an incomplete last entry, or zeros left by a power failure. Any other damage
+is refused.
 """
 
 from dataclasses import dataclass, field, replace

@@ -12,6 +12,8 @@ The directory `undo` in the data directory contains these files:
 - Each `past-*` file holds the effects that a pulsing run has accumulated.
 
 The reaper imports this module, so it is synchronous and has few dependencies.
+
+Startup opens existing files without `O_CREAT`, which blocks on a frozen file system even if the file exists.
 """
 
 import contextlib

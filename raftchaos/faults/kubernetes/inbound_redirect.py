@@ -4,6 +4,9 @@ While a fault is active, an nftables TPROXY rule delivers new connections for a 
 in the pod's network namespace. The rule applies only until the node's lease expires, and only while the proxy listens.
 Otherwise connections reach the application directly. Established connections are never moved. Those that the proxy has
 accepted are closed when its last fault ends.
+
+TPROXY needs no connection tracking, so a deleted rule leaves nothing behind. Closing the proxy's connections needs the
+same consent as the end of an outbound redirect.
 """
 
 import contextlib

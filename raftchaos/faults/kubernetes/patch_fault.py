@@ -4,6 +4,9 @@ An injection's undo step lets the reaper restore the resource. The step is also 
 peer can restore the resource if this node is lost (see `remote_journal`).
 
 The counter `affected` is the number of resources that the fault changed.
+
+Each change is one JSON Patch whose tests state the expected values, in both directions. It therefore never overwrites
+another party's change, and the undo step is self-contained.
 """
 
 import time

@@ -1,7 +1,8 @@
 """Find the processes and volumes of a Kubernetes pod using only /proc.
 
 The kubelet names a pod's cgroup after the pod's UID, and gives each container a mount whose source path contains the
-container's name. This module therefore needs neither the Kubernetes API nor the container runtime.
+container's name. This module therefore needs neither the Kubernetes API nor the container runtime, and finds a
+container again after a restart.
 """
 
 import contextlib

@@ -1,6 +1,7 @@
 """Find the processes that match a selection, and refuse those that must never be affected.
 
-The whole selection is refused if it matches init, a peer's own process, or a stressor.
+The whole selection is refused if it matches init, a peer's own process, or a stressor. Omitting a part would not be
+what was asked.
 """
 
 import hashlib

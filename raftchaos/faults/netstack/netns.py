@@ -1,7 +1,8 @@
 """Find and enter network namespaces, and run `nft`, `tc` and `ip` in them.
 
 A namespace is identified by its inode, so a fault can be reverted even after the namespace's name or original process
-is gone. All functions are blocking.
+is gone. The undo step then looks for another way in, through mounts and other processes. If there is none, the
+namespace and its rules are gone. All functions are blocking.
 
 The reaper, a watchdog process that reverts faults, imports this module. The module must therefore stay small and use no
 third-party libraries.

@@ -5,6 +5,12 @@ firewall and NAT are then done with them, so the process sends them on unchanged
 
 Everything here belongs to a file descriptor, and the kernel deletes it when that is closed. The functions are blocking,
 and apply to the network namespace of the calling thread.
+
+Routing the packets to the device, in place of the egress hook, would show them to the firewall and NAT twice, change
+their MTU, miss loopback, and need a routing rule that survives a kill.
+
+On loopback, packets return through a raw socket, untracked. A firewall must therefore accept loopback traffic in any
+connection state, as the usual ones do.
 """
 
 import contextlib

@@ -2,6 +2,24 @@
 
 It is a partition from the old addresses, plus the rules of `address_rules`. The counter `affected` is the number of
 dropped packets and of changed DNS records. Its parameters are defined in `raftchaos.faults.catalog.address_change`.
+
+A move that a sound client could not follow is refused: a name from /etc/hosts or a local cache daemon, a long TTL, or a
+new address that a trial connection does not reach.
+
+The revert is a second move. It closes the connections to the new address. A client that got there by a lookup can get
+back by one, but may need the same cue, a timeout, which `AddressChange.drain` provides.
+
+These limits remain:
+
+- Only DNS over UDP is changed. A program with its own resolver for TCP, TLS or HTTPS keeps the old address, and is
+  blamed. Discovery sees no lookup there.
+- IPv6 needs the UDP checksum, so responses that arrive over IPv6 keep their TTL.
+- A rule reaches 255 bytes into a packet. A response with more than about eight addresses, or with long aliases, is
+  refused.
+- Only a regular end drains. After a halt, the end of a lease or a beat of a pulse, a client that waits for a timeout
+  may keep the new address.
+- If all processes are killed, the connections to the new address stay open until the next start. They keep working by
+  a default route, or else time out.
 """
 
 import asyncio

@@ -1,6 +1,14 @@
 """The `dead_connections` fault, which drops the packets of the connections that are open at its start.
 
 Its parameters are defined in `raftchaos.faults.catalog.dead_connections`.
+
+The fault imitates a failover, and uses no proxy, whose kernel would answer TCP keep-alives. The rules come before NAT,
+so this also holds for a connection that is redirected. The connections are elements of a set, from which a new SYN
+removes its own ports.
+
+The server forgets a dead connection at once. It also plays the new primary, so an old session would keep its locks and
+its share of the jobs, and the service would be blamed. The price is paid if the reaper is killed too: a client that
+never sends anything is then told only when the peer starts again, or by `raftchaos fault revert`.
 """
 
 from dataclasses import replace

@@ -1,6 +1,11 @@
 """Find the open TCP connections whose packets a fault selects, and reset them at both ends.
 
 The public functions block and use the network namespace of the calling thread. They raise `CommandError`.
+
+Idle connections are reset too, or a subscriber would never notice an outage. Closing a socket through sock_diag gives
+its program ECONNABORTED, which no server can cause. So each socket gets a stray SYN, and the fault's own rule resets
+the ACK with which it answers. A second SYN then makes the server send an ACK, for which no socket is left. sock_diag
+remains for the sockets that are certainly selected but do not answer, and one that even that cannot close is a miss.
 """
 
 import contextlib

@@ -8,6 +8,9 @@ A fault is refused in any of these cases:
 A fault that names no port spares those connections instead (see `exemption_policy`).
 
 An experiment can turn the check off with `safety.disableSafeguards: [selfHarm]`. The module performs no I/O.
+
+The check examines connections, not the document. It runs at admission, at injection, and for each new address of a host
+name while the fault is active. A fault that cut the peer off would end with the lease, after three seconds.
 """
 
 import ipaddress

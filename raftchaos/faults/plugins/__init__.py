@@ -10,4 +10,8 @@ given by the `--plugins` option of `raftchaos peer`. An experiment uses such a p
 A *package plug-in* is an installed Python package that registers a fault type of its own.
 
 - `packages` loads package plug-ins from entry points.
+
+An attacker cannot choose a plug-in. A document can only select among the executables in the peer's plug-in directory,
+and files that users other than root and the peer's user can modify are not run. The undo journal, never the network,
+decides which Python package the reaper loads.
 """

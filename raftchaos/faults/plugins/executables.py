@@ -67,6 +67,8 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
 
     Processes that `revert` leaves running, such as a restarted service, are not killed.
 
+    The kill comes first, so that a late `inject` cannot follow the revert.
+
     Raises:
         RevertFailed: The fault could not be reverted, so the step must be retried.
     """

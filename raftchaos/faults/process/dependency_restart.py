@@ -2,6 +2,14 @@
 
 Neither is ever stopped and started in two steps. Its supervisor, or the operator's command, gets one request for both,
 so it also starts if raftchaos is killed in between. All functions and methods block.
+
+There is no moment at which raftchaos owes a start, so a restart needs no undo record. The request comes from a process
+that outlives the peer, though not its container. A bare program, a pod without a controller and a container with `--rm`
+are refused, because nothing is known to start them again.
+
+A server counts as back once it listens, or its pod is ready. The time that it needs to load its data counts towards the
+service's recovery. A dependency that stays down withdraws the verdict: the run then has the counter `still_down`. The
+target of such a restart is the dependency, so the probes have to say themselves where the service is.
 """
 
 import socket

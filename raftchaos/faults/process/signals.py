@@ -2,6 +2,8 @@
 
 A successful send proves nothing, because the process may ignore or block the signal. Delivery is therefore checked
 against the signal masks in /proc/PID/status.
+
+The kernel also discards the signals that a container's first process does not handle.
 """
 
 import asyncio

@@ -15,4 +15,16 @@ process owns its rules (`raftchaos.proxy.runtime.redirects`).
 
 For the connections that a pod accepts, `port_state` holds the state that the faults on one port share, and
 `unredirected` follows the connections that predate its proxy.
+
+"The redirect" in `faults/DESIGN.md` gives the reasons for the design. These limits remain:
+
+- Only parsed protocols show their transactions. An encrypted or unknown connection counts as idle after a response,
+  even within a transaction.
+- A session may hold more than a transaction. Closing it releases advisory locks and ends subscriptions.
+- The proxy accepts before it connects. While the server is down or the firewall refuses, clients see a closed
+  connection instead of a refused one.
+- The firewall is inspected before the redirect begins. A rule for cgroups that is added later, or a filtered unit that
+  opens its first socket later, is not noticed.
+- Firewalls in user space are not inspected. One that decides by the program, as OpenSnitch does, sees the proxy.
+- Only the main process deletes entries of connection tracking. If it is killed, they last for up to two minutes.
 """

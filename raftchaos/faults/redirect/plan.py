@@ -38,7 +38,11 @@ _MAX_TRIED_USERS: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class TlsHost:
-    """A host that is selected by the name in a pod's TLS handshakes, because its addresses change and are shared."""
+    """A host that is selected by the name in a pod's TLS handshakes, because its addresses change and are shared.
+
+    All new connections to the port are redirected, and the proxy reads the name. This applies to port 443, and to hosts
+    for which the pod has certificates. All other calls are selected by address.
+    """
 
     name: str
     port: int

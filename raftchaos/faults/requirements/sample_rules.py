@@ -2,6 +2,9 @@
 
 The samples come from the functions that generate the real scripts, so they cannot fall behind. Their addresses are
 reserved for documentation.
+
+Rules must load in nftables 1.0.2 and later, also as `nft list ruleset` prints them. A new kind of rule therefore gets a
+sample here, which the release tier loads and lists with several releases of `nft`.
 """
 
 from dataclasses import replace

@@ -5,6 +5,10 @@ cannot parse a message. There is therefore one for each position at which a reco
 
 The *return* precedes the revert. The name then leads to the old address again, and the new one is silent. Its rules are
 there from the start and wait for a set to be filled, because that cannot bring back rules that the reaper has deleted.
+
+A relay for DNS would take the service's lookups with it when it is killed, and would have to find the right name
+server. The rules match the old address in a record, so search domains and aliases need no care. The new address has the
+checksum of the old one. It is reserved for benchmarks, so a client that keeps it sends its password to nobody.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence

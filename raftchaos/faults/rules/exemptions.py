@@ -32,6 +32,9 @@ class Scrapes:
     """The requests with which a monitoring server collects metrics.
 
     A scrape often has the same addresses and port as the service's requests, so it is recognized by its request line.
+
+    Prometheus often shares its host with a load balancer or a probe, so sparing an address or a port would hide the
+    outage. Only the SYN and its answer pass before the request, so the service accepts no other connection.
     """
 
     path: str

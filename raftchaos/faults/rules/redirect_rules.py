@@ -97,6 +97,9 @@ def _add_unmarking_chain(builder: NftScriptBuilder, ports: Mapping[int, int]) ->
     """Remove the proxy's marks from its packets before the host's rules and routes see them.
 
     Only the sockets keep them, where no rule of the host can change them. A chain of the type `route` repeats routing.
+
+    The redirect needs the mark to tell the proxy's sockets from the clients' own. A mark on packets could satisfy a
+    rule of the host, and a rule that changed it would send the proxy's connections back to the proxy.
     """
     marks = (PROXY_SOCKET_MARK, *map(trial_mark, ports.values()))
     rules = [f"meta mark {mark} meta mark set 0" for mark in marks]

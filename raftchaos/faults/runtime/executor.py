@@ -407,7 +407,11 @@ class FaultExecutor:
     async def _inject(
         self, injections: Sequence[Injection], lease_end: float, permit: Callable[[], float]
     ) -> RaftchaosError | None:
-        """Inject within a limit that follows the host's speed. Returns the failure, or None."""
+        """Inject within a limit that follows the host's speed. Returns the failure, or None.
+
+        The tools that the injection runs get more time too, but the limit never exceeds the lease. They are killed when
+        the injection is cancelled, because the main process holds the lock until they have ended.
+        """
         time_factor = min(max(1.0, self._slowdown() / _TOLERATED_SLOWDOWN), _MAX_TIME_FACTOR)
         wait_for_limit = partial(self._sleep_within_lease, time_factor * limits.INJECT_TIMEOUT, lease_end)
         return await inject_all(injections, lease_end, permit, wait_for_limit, time_factor)

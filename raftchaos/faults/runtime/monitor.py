@@ -10,6 +10,14 @@ There are three such events:
 - The targets that a one-shot fault terminated are serving again, which completes the run (`wait_for_recovery`).
 
 `FaultMonitor` detects the first two.
+
+A fault that has ended by itself is not injected again. A stressor that the kernel killed for lack of memory would be
+killed again, and an administrator who deleted a rule did so on purpose. The check takes no lock, since a frozen data
+plane would not respond.
+
+After a loss, the other targets keep their faults, and the run reports when it lost its first and its last one. Only the
+API server knows that a pod is terminating: its processes may run for the whole grace period, but its service sends it
+no more clients. A plug-in has no way to report a loss.
 """
 
 import asyncio
@@ -237,6 +245,9 @@ async def wait_for_recovery(injections: Sequence[Injection], clock: Clock) -> No
 
     For each fault, the counter `away_ms` in `Injection.past_effect` is set to the longest downtime among its targets,
     in milliseconds. The restart of a named service or dependency also has the counter `still_down` while it is down.
+
+    A kill thus lasts as long as its outage, but no longer than its step. Otherwise the outage would be attributed to no
+    fault. The wait needs no lease, since there is nothing to revert.
     """
     started_at = clock.boot()
     # One injection per fault is enough, because `_has_targets_down` checks all targets of that fault.

@@ -2,6 +2,10 @@
 
 A schedule is a sequence of *beats*, the periods during which the fault is active. The schedule begins when the run
 starts.
+
+A pulse is one run with one undo record. Each beat is injected under the lock and the lease, like the first. A beat that
+is not permitted is skipped, and one that fails ends the run. The counters are saved after each beat, so they survive
+the main process. Proxies know the schedule and switch by themselves, to the millisecond.
 """
 
 import random

@@ -2,6 +2,9 @@
 
 The *neighbors* of a service are the other programs in its network namespace. The kernel knows the cgroup and the user
 of a socket, but not its process, so one of the two must belong to the service alone.
+
+If the service shares its namespace, its cgroup and its user, the fault is refused, since harm to a neighbor would be
+blamed on the service. The check is repeated while the fault lasts.
 """
 
 from collections.abc import Callable, Sequence

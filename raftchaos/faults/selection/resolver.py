@@ -1,4 +1,9 @@
-"""Resolves a selection to the clients on this node and to the addresses that they dial."""
+"""Resolves a selection to the clients on this node and to the addresses that they dial.
+
+A service may be restarted under a packet fault of the same step. The fault then selects the service's user, since its
+cgroup is created anew, and a program connects sooner than any follower could notice that. For the same reason, a
+service with a network namespace of its own is refused: its first call would get through, and a weak service would pass.
+"""
 
 import contextlib
 import os

@@ -14,4 +14,12 @@ changes a limit instead, and `file_descriptors` can do either. All of these faul
 - `headroom` and `filesystems` measure the available resources and their limits.
 - `disk_writers` finds the programs that a full disk would hit.
 - `undo` reverts the faults, and `sizes` formats byte counts.
+
+CPUs and disks are loaded by stress-ng, which does that better. Memory, disk space and descriptors are our own code,
+because a reserve must be watched while the usage grows.
+
+The systemd unit gives the peer no mount namespace. With `ProtectSystem=`, `ProtectHome=` or `PrivateTmp=`, a disk fault
+is refused, a plug-in may change a private copy and still report an effect, and a service that a command restarts
+inherits the restrictions. They would not confine a root process that may enter namespaces anyway. The processes that
+read untrusted input have a sandbox of their own.
 """

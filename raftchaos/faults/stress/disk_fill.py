@@ -2,6 +2,13 @@
 
 The stressor takes up the space by growing a file. The *floor* is the space that must stay free. The fault's parameters
 are defined in `raftchaos.faults.catalog.disk_fill`.
+
+Filling the file system that holds `/`, `/run`, the logs or the peer's data is refused as self-harm. If that is allowed,
+the floor is higher, and is restored when others write. On other file systems it is not restored, so that a writer runs
+into a full disk.
+
+Taking the last block can stop a database, so only `full` does it, and never to the file systems above. An experiment
+that asks for a full disk, with `full` or with 100%, cannot pass if there was room for more than a tenth of the time.
 """
 
 from collections.abc import Iterator

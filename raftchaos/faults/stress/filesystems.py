@@ -178,6 +178,8 @@ def find_hidden_mount(path: str) -> str | None:
     The host's mounts are read from init or, if that fails, from the oldest ancestor process whose mounts are readable.
     The result is None if no mount is missing. It is also None in a container, whose mount points cannot be compared
     with the host's because its root directory is different.
+
+    A path below such a mount is refused, because the stressor's file would land on the disk beneath it.
     """
     own_mounts = _read_mounts("self")
     for pid in _ancestor_pids():

@@ -9,6 +9,11 @@ limits of the user and of the kernel are considered as well.
 
 If a fault targets a Kubernetes pod, the pod's cgroups are measured instead of the peer's. In that case,
 `cgroups.uses_other_process()` returns True.
+
+The cgroups are needed because, in a container, /proc/meminfo describes the host. cgroup v2 hides the groups outside a
+container, while v1 shows them. A stressor's cgroup is below the peer's, so a measurement at admission also holds for
+the stressor. A reserve of each resource stays free: a cgroup that exhausts its CPU quota, for example, stops entirely,
+including the peer.
 """
 
 import contextlib

@@ -123,7 +123,7 @@ def main() -> int:
     with cgroups.use_cgroups_of(container_pid):
         stressor = make_stressor(str(config["stressor"]), config["parameters"])
         try:
-            # Join only after the setup above, which a container with a small CPU quota would slow down.
+            # Join only after the setup above, for which Python would take seconds with a tenth of a CPU.
             for folder in config["container_cgroups"]:
                 cgroups.join_cgroup(str(folder))
             deadline = LeaseDeadline(float(config["deadline"]), container_pid)
