@@ -1,4 +1,8 @@
-"""Searches the content of a call for the values that a scan has sent to the service."""
+"""Searches the content of a call for the values that a scan has sent to the service.
+
+The values are held in memory until the scan's next exchange with the proxy process. They are not found if they are
+compressed or in Base64. Logins are not searched.
+"""
 
 import json
 from collections.abc import Collection

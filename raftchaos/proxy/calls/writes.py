@@ -1,4 +1,7 @@
-"""The content of a write as a protocol filter reads it. The recorder turns it into a `Change` with keyed digests."""
+"""The content of a write as a protocol filter reads it. The recorder turns it into a `Change` with keyed digests.
+
+Numbers and texts are normalized first, so that their digests do not depend on the driver.
+"""
 
 import functools
 import hashlib

@@ -3,6 +3,12 @@
 A *draining* process has given up its listening sockets, like an old worker after a reload of HAProxy. It receives the
 same faults and leases as the process that accepts new connections, and its counters are added to that process's. It is
 stopped when its last connection has closed, and killed if it hangs. It is never restarted.
+
+A draining process has no deadline: a pool's connection may last for months, and closing it is the harm that draining
+avoids. A process that runs the installed code is adopted instead, so that restarts do not pile up processes.
+
+The main process and the reaper each call every process themselves. If the new process forwarded their requests, its
+death would look like the end of all faults. Each process therefore keeps its own limits across connections.
 """
 
 import asyncio

@@ -1,8 +1,8 @@
 """The messages of the control protocol, through which other processes manage the proxy process.
 
 A `ControlRequest` names an operation and gets one `ControlResponse`. The other classes are the arguments and results of
-individual operations. `raftchaos/proxy/DESIGN.md` lists all operations. The decoder validates each message against its
-class, so receivers need no checks of their own.
+individual operations. `server.ControlServer` has a method for each operation. The decoder validates each message
+against its class, so receivers need no checks of their own.
 
 Field names are part of the wire format, and must stay the same across releases.
 """

@@ -14,7 +14,10 @@ from raftchaos.common.system import portability
 from raftchaos.proxy.control.client import ProxyClient
 
 CONTROL_BUSY_TIMEOUT: Final = 30.0
-"""Even a busy proxy process counts as hung after this long without a response."""
+"""Even a busy proxy process counts as hung after this long without a response.
+
+The time is long because a restart closes the connections of real clients.
+"""
 _START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
 
 

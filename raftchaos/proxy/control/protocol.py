@@ -1,8 +1,12 @@
 """The control protocol, through which other processes manage the proxy process over a Unix socket.
 
 Each frame (`raftchaos.common.records.wire`) holds a `ControlRequest` or its `ControlResponse`, and may carry file
-descriptors (SCM_RIGHTS). `call_all` is a blocking client for callers that have no event loop. DESIGN.md lists the
-operations.
+descriptors (SCM_RIGHTS). `call_all` is a blocking client for callers that have no event loop. The operations are
+the methods `_do_NAME` of `server.ControlServer`.
+
+The socket is a stream socket with mode 0600, for the same user and root, and a frame has up to 1 MiB. A request
+`{"id", "operation", "argument"}` gets the response `{"id", "result"}` or `{"id", "error"}`. The reaper builds and reads
+these as plain dictionaries, and the process may be of an earlier release, so the names must not change.
 """
 
 import array

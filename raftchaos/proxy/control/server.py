@@ -183,9 +183,9 @@ class ControlServer:
         if not self._main_channels:
             self._orphan_timer = asyncio.get_running_loop().call_later(self._orphan_timeout, self.stop)
 
-    # ---- Operations (see "The control protocol" in DESIGN.md). The method `_do_NAME` handles the operation NAME. The
-    # request's argument is decoded to the annotated type of the parameter `argument`. After a handler returns, all
-    # descriptors that remain in `fds` are closed.
+    # ---- Operations. The method `_do_NAME` handles the operation NAME. The request's argument is decoded to the
+    # annotated type of the parameter `argument`. After a handler returns, all descriptors that remain in `fds` are
+    # closed.
 
     async def _do_hello(self, argument: str | None, fds: list[int]) -> HandlerResult:
         """Return the identity and state of this process. The argument is the client's role, such as "main"."""
@@ -199,7 +199,10 @@ class ControlServer:
         return None, []
 
     async def _do_add_proxy(self, argument: ProxySpec, fds: list[int]) -> HandlerResult:
-        """Start a proxy on the listening sockets in `fds`, and return the proxy's address."""
+        """Start a proxy on the listening sockets in `fds`, and return the proxy's address.
+
+        A temporary proxy that exists already gets the new upstream.
+        """
         if not fds or (len(fds) > 1 and not argument.is_temporary):
             raise UsageError(f"received {len(fds)} file descriptors, expected one (the listening socket)")
         sockets = []
@@ -286,7 +289,7 @@ class ControlServer:
         return None, []
 
     async def _do_reset_totals(self, argument: None, fds: list[int]) -> HandlerResult:
-        """Begin the traffic totals at zero."""
+        """Begin the traffic totals at zero. `ProxySupervisor.traffic` says why."""
         self._data_plane.aggregator.reset_totals()
         return None, []
 

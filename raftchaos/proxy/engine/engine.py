@@ -230,7 +230,11 @@ class Engine:
         self._http_filter.add_protocol_note(protocol, counter)
 
     def poll_unanswered(self, now: float) -> float:
-        """Return how many seconds the oldest request has been waiting for a response. Call this once per second."""
+        """Return how many seconds the oldest request has been waiting for a response. Call this once per second.
+
+        Only polling finds a hanging request: a client that gives up often only half-closes, and a hanging service never
+        notices. Polling also adds nothing to the path of a request.
+        """
         return self._http_filter.poll(now, client_closed=self._client_gave_up)
 
     def on_abort(self) -> None:

@@ -3,6 +3,8 @@
 The source address cannot distinguish them, because clients that connect through a Kubernetes NodePort appear to have
 the same address as the kubelet. The first bytes are sufficient, because the kubelet opens a new connection for each
 probe and immediately sends its request in one piece.
+
+The probes are exempt because failing them takes the pod out of service, which is a different fault.
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,8 @@
 """The `blackhole` fault, which holds back data as if a cable had been unplugged.
 
 The connection stays open, unless the parameters close it after a delay or when the fault is reverted.
+
+Nothing is lost when the fault ends, as in a network that recovers.
 """
 
 from typing import ClassVar

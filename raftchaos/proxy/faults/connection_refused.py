@@ -5,6 +5,12 @@ them. The proxy's listener therefore accepts and resets the first connections, l
 those resets prove that clients are connecting, the listener closes the port.
 
 If the fault selects only some connections, the port must stay open. Each selected connection is then reset by a toxic.
+
+The refused clients could be counted in other ways, but at a price. Dropping the first SYN with a socket filter would
+make that client wait for a second, and a packet socket or a firewall rule needs privileges.
+
+A socket that is shut down keeps its port only if it was bound by number, so ports that the kernel chose are bound
+again.
 """
 
 from typing import ClassVar

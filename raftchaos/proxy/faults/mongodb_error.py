@@ -8,6 +8,8 @@ a state, so the state begins only with the first refused command, which is the e
 Every error and every changed hello carries the server's real `topologyVersion`. Drivers accept a hello with an equal
 version, but draw no conclusion from such an error. They thus learn the role only from hellos, and accept the real role
 as soon as the fault ends. A higher version would make them ignore the real server until it had caught up.
+
+An error without a `topologyVersion` would stall a driver until its monitor's next reply, up to 10 s later.
 """
 
 from functools import partial
@@ -64,7 +66,10 @@ _DATA_KINDS: Final = (CallKind.READ, CallKind.WRITE, CallKind.BLOCKING, CallKind
 _TRANSACTION_FIELDS: Final = ("lsid", "txnNumber", "autocommit", "apiVersion", "apiStrict", "apiDeprecationErrors")
 _CLOCK_FIELDS: Final = ("$clusterTime", "operationTime")
 _ANNOUNCEMENT_SECONDS: Final = 6 * STREAM_POLL_SECONDS
-"""How long errors are held when a state begins, so that drivers learn of the state before they retry."""
+"""How long errors are held when a state begins, so that drivers learn of the state before they retry.
+
+The monitors' streams poll for that moment, because connections cannot wake each other.
+"""
 
 
 class MongoDbError(TrafficFault):

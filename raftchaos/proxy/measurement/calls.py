@@ -4,6 +4,9 @@ Here a call begins when a client connects, or sends data after the server has re
 also works for encrypted and unknown protocols. Commands that are sent together count as one call.
 
 Calls are recorded even while no experiment runs, because the time before an experiment shows the background traffic.
+
+Those seconds are the only view of the background that a load without pauses leaves. Such a call is a round trip, which
+is what a delay multiplies. Recording costs one short method call per read, made after the data has been forwarded.
 """
 
 from collections import defaultdict

@@ -1,6 +1,9 @@
 """Measures the latency of database commands and queries, grouped by name.
 
 This works for protocols in which responses arrive in the order of their requests.
+
+These measurements do not enter a verdict. A `MOVED` or a violated constraint is an error, but not a failure of the
+service.
 """
 
 from collections import deque

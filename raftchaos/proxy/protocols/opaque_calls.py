@@ -5,6 +5,9 @@ answered at the first data from the server. Further data from the server belongs
 
 TLS is opaque too, but the types of its records are readable (RFC 8446, 5.1). They keep the handshake and the closing
 alert from being mistaken for requests.
+
+Where the two sides do not take turns, a message without a reply merges with the next request, and a message that the
+server pushes looks like a reply.
 """
 
 import re

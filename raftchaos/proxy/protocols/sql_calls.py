@@ -2,6 +2,10 @@
 
 A query is one call, even if it has several statements, because a fault cannot come between them. The keywords give the
 call's name, so that it selects the same call with and without a scan. For a scan, `sql_parser` adds what the call does.
+
+A call lists the changes of all of its statements, but shows only one boundary of a transaction. So the fate of a
+transaction is unknown if a query has a savepoint or a rollback among other statements, or writes in the next
+transaction, or fails after a commit, as under MySQL's autocommit.
 """
 
 import functools

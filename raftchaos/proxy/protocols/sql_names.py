@@ -3,6 +3,8 @@
 Everything from the first literal onward is ignored, and so is everything from a comment whose end is uncertain, such as
 a nested one. A name therefore never contains a value or a word of a comment, regardless of the server's quoting rules.
 Only in a `WITH` statement, whose verb comes late, are literals skipped, as far as all rules agree on where they end.
+
+A `SELECT` may thus lack its table in the name, though not among the tables that it reads.
 """
 
 import re

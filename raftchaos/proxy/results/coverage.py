@@ -10,6 +10,8 @@ module is the only place that gives those counters a meaning. Each counter belon
 
 A miss keeps an experiment from passing. The last group is the default, so a new way to escape from a fault has that
 consequence until it is declared harmless here.
+
+The counter `connections`, the number of connections, is reported only if nothing else was counted.
 """
 
 from collections import Counter

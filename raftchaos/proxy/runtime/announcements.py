@@ -1,4 +1,8 @@
-"""Decides whether the addresses that a server has announced to a client lead past the proxies."""
+"""Decides whether the addresses that a server has announced to a client lead past the proxies.
+
+A replica set that announces members without a proxy is a miss of every later fault on that proxy. The driver may have
+left long before the fault, and the wire does not show whether a client uses `directConnection`.
+"""
 
 from collections.abc import Sequence
 

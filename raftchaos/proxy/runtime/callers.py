@@ -2,6 +2,8 @@
 
 A rule of the redirect records the user of each SYN packet in an nftables map (`raftchaos.faults.redirect.tables`). The
 kernel's list of sockets would not do: it forgets the owner of a socket that was closed right after sending.
+
+A connection without a record is not relayed.
 """
 
 import ipaddress

@@ -6,6 +6,12 @@ of its own. `ClusterPortMap` assigns a spare port to each announced server. It s
 the assignment survives a restart of the proxy process.
 
 `AddressRewritingLayer` wraps the socket to a server, and replaces the addresses in the server's responses.
+
+Every spare port is a proxy from the start (`NAME-1`, `NAME-2` and so on). The process thus never has to ask for a port
+while a client waits, and a fault also reaches servers that are announced while it is active.
+
+The proxy process assigns the ports, because it must work without the main process. It may forget an assignment if it is
+killed within milliseconds, but it assigns in sorted order, so its successor usually decides the same.
 """
 
 import asyncio

@@ -7,6 +7,8 @@ kernel (`raftchaos.proxy.runtime.splice`). Everything else goes through the engi
 UPSTREAM (0) is the direction from the client to the service, and DOWNSTREAM (1) the opposite. A direction also
 identifies a socket: `direction` stands for the socket that the data is read from, and `1 - direction` for the socket
 that it is written to.
+
+A reset is forwarded as a reset. After an orderly close, a service would mistake half of an upload for a complete one.
 """
 
 import asyncio

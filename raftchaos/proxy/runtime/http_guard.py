@@ -1,4 +1,8 @@
-"""Checks that the connections of a redirect are HTTP, if they may be closed only for that reason."""
+"""Checks that the connections of a redirect are HTTP, if they may be closed only for that reason.
+
+The first bytes of each connection are read before they are passed on. That comes too late for the connections that
+predate the redirect, so their server is asked before they are closed (`http_query`).
+"""
 
 import asyncio
 import logging

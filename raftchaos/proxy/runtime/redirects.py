@@ -12,6 +12,8 @@ regular end. Whatever else ends a redirect, such as the lease or the reaper, clo
 
 To *release* a redirect is to delete its rules for good, so that the clients connect to their servers directly. Its
 proxy and its faults stay until they are reverted, and the task goes on with the steps that need no redirect.
+
+A redirect is released if its clients need TLS, which only a failed login shows. Its faults then report TLS as a miss.
 """
 
 import asyncio

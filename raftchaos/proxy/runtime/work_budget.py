@@ -5,6 +5,9 @@ or ten thousand commands. A large read is therefore processed in *slices*, and t
 the budget is used up, the rest waits for the next iteration (cooperative scheduling with time slices).
 
 To a parser, a slice looks like any other read, so the budget applies to every protocol and every fault.
+
+A budget of messages would need support in every parser, and would miss the work of faults. The budget does not cover
+TLS, the rewriting of a cluster's addresses, or the release of the data that a fault has held back.
 """
 
 from collections import deque

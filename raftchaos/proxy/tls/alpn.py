@@ -2,6 +2,9 @@
 
 The proxy offers the server the HTTP version that the client speaks. If the client speaks HTTP/1.1 but the server
 accepts only HTTP/2, an `Http2Bridge` translates between the two versions.
+
+For a client that speaks HTTP/1.1, HTTP/2 is offered only after the server has declined HTTP/1.1. Servers prefer HTTP/2,
+so offering both would send all traffic through the translation, and would break WebSockets.
 """
 
 import asyncio

@@ -5,6 +5,12 @@ handshake does not show whether a client merely prefers TLS, requires it, or ver
 would break the last two kinds, and terminating it only the last. A client can verify a certificate only if a person has
 set that up, so TLS is terminated only for servers that still have the certificate that their installation generated.
 Many mail clients verify by default, but none can accept such a certificate, or one that has expired.
+
+Finding out by terminating TLS once would cost a program its first connection, which many do not survive.
+
+SMTP's STARTTLS follows the same rule, unless the user names the server. Trust can be extended only before a program
+starts, and only for known names. The mail server is reached with TLS too, since it may accept a login only then, and
+its certificate is verified if it is remote.
 """
 
 import asyncio

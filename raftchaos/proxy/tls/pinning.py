@@ -1,6 +1,10 @@
 """Detection of clients that reject the proxy's certificate, typically because they pin the real server's certificate.
 
 The connections of such a client are passed through without decryption for `TLS_PASSTHROUGH_SECONDS` seconds.
+
+The detection is a heuristic. The proxy must decide before it presents a certificate, so it recognizes a program by its
+address and its ClientHello, and programs with the same TLS library may look alike. A run with passed-through
+connections (`pinned_certificate`) cannot pass. A wrong guess can thus make a verdict inconclusive, but never wrong.
 """
 
 from typing import Final

@@ -3,6 +3,9 @@
 The pod's init container creates the certificates in one of the pod's volumes. The peer on the pod's node reads them
 from there. Because each pod creates its own certificates, no other pod trusts them, and the pod can start even if no
 peer is running.
+
+Fetching them from a peer would need a token or an open route. A CA per node would be trusted by the pods of all tenants
+there.
 """
 
 import contextlib

@@ -1,4 +1,8 @@
-"""TLS termination in a proxy, which lets faults act on the protocol inside the encrypted connection."""
+"""TLS termination in a proxy, which lets faults act on the protocol inside the encrypted connection.
+
+If the certificate files become unusable, the previous certificate stays or handshakes fail, but the process keeps
+running.
+"""
 
 import logging
 import os

@@ -3,6 +3,9 @@
 With the parameter `call`, a fault such as `latency` or `reset_peer` treats each selected call as if it were a
 connection of its own: the call gets a new toxic, which sees only its request and its reply. The bytes of a connection
 stay in order, so a call that is held also holds up the calls behind it.
+
+A held call holds up its connection in HTTP/2 too. Holding one stream alone needs new header encodings and flow control,
+which only the fault `grpc` implements.
 """
 
 from collections.abc import Callable

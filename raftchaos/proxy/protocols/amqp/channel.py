@@ -3,6 +3,9 @@
 After `confirm.select`, client and broker each count the publishes of the channel from 1, and the broker confirms them
 by these *tags* (https://www.rabbitmq.com/docs/confirms). Once a fault has kept a publish from the broker, the two
 counts differ until the channel closes, so every later confirm has to be renumbered.
+
+The renumbering goes on after the fault. Publishing a rejected message to a missing queue instead would keep the
+numbers, but needs a permission that the client may lack.
 """
 
 import itertools

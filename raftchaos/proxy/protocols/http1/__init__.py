@@ -6,4 +6,6 @@
 - `events` finds the boundaries of server-sent events and JSON lines.
 
 `raftchaos.proxy.wire.http1` parses the messages, and `raftchaos.proxy.wire.http1_edits` applies the edits.
+
+HTTP/1.1 hosts the other protocol filters instead of being one, which saves a call on its fast paths.
 """

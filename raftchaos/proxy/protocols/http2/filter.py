@@ -10,6 +10,8 @@ changed or delayed, all later blocks in that direction are re-encoded, because H
 
 UPSTREAM (0) is the direction from the client to the server, and DOWNSTREAM (1) the opposite, so `1 - direction`
 reverses a direction. Methods append commands, such as "send these bytes", to the list `out`.
+
+After a fault has changed the header table, each request has about ten times as many bytes of headers.
 """
 
 import heapq
