@@ -7,20 +7,19 @@ import os
 import signal
 import sys
 import tempfile
-import uuid
 from collections.abc import AsyncIterator, Generator, Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from tests.support.requirements import MissingProgram
 from tests.support.waiting import connections_finish_closing
 
 pytest_plugins = [
     "tests.support.error_budgets",
     "tests.support.halves",
+    "tests.support.installation_guard",
     "tests.support.leaks",
     "tests.support.network_guard",
     "tests.support.options",
@@ -47,26 +46,10 @@ GC_THRESHOLD = 20_000
 
 
 @pytest.fixture(scope="session", autouse=True)
-def private_runtime_directory() -> Iterator[None]:
-    """Hide the peers of the developer and of other pytest workers. The path is short, because it is for sockets."""
-    with tempfile.TemporaryDirectory(prefix="rc-", dir="/tmp") as folder, pytest.MonkeyPatch.context() as patch:
-        patch.setenv(RUNTIME_DIR_VARIABLE, folder)
-        yield
-
-
-@pytest.fixture(scope="session", autouse=True)
 def no_inherited_pytest_options() -> Iterator[None]:
     """Keep the options of this run, such as the path of its report, from any pytest that a test starts."""
     with pytest.MonkeyPatch.context() as patch:
         patch.delenv("PYTEST_ADDOPTS", raising=False)
-        yield
-
-
-@pytest.fixture(autouse=True)
-def private_state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Hide the data directories of the developer's peers and of other tests, which `fault revert --all` would find."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.getbasetemp() / "state" / uuid.uuid4().hex))
         yield
 
 

@@ -14,8 +14,8 @@ runs:
         micromamba create --yes --prefix /opt/python --channel conda-forge "python=$(cat .python-version)" pip
         ln -s /opt/python/bin/python3 /usr/local/bin/
       shell: bash
-    # The checkout belongs to the runner's user, but the container runs as root.
-    - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+    # The checkout belongs to the runner's user, but the container runs as root. The tests have a home of their own.
+    - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       shell: bash
     # In cgroup v2, a group that holds processes cannot pass controllers on to its children. The container's root is such a group.
     - run: |
