@@ -6,24 +6,16 @@ import fcntl
 import os
 import socket
 import struct
-import subprocess
 from collections.abc import Iterator
 from typing import Final
+
+from tests.support import rtnetlink
 
 _CLONE_NEWNET: Final = 0x4000_0000
 _TUNSETIFF: Final = 0x4004_54CA
 _TUN_WITHOUT_PACKET_INFO: Final = 0x1001
 _MAX_PACKET_BYTES: Final = 65_535
-_SETUP: Final = """
-link set lo up
-link set outside addrgenmode none
-link set outside multicast off up
-address add 203.0.113.250/32 dev outside
-address add 2001:db8:ffff::250/128 dev outside nodad
-route add 0.0.0.0/0 dev outside
-route add ::/0 dev outside
-"""
-"""Commands of `ip`. Like a usual host, the namespace has an address and a default route."""
+_DNS_PORT: Final = 53
 _libc: Final = ctypes.CDLL(None, use_errno=True)
 
 
@@ -35,9 +27,7 @@ class PrivateNetwork:
             _check(_libc.unshare(_CLONE_NEWNET))
             self._tun = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
             fcntl.ioctl(self._tun, _TUNSETIFF, struct.pack("16sH22x", b"outside", _TUN_WITHOUT_PACKET_INFO))
-            subprocess.run(["ip", "-batch", "-"], input=_SETUP, text=True, check=True)
-            for family in ("-4", "-6"):
-                subprocess.run(["ip", family, "rule", "add", "dport", "53", "unreachable"], check=True)
+            _set_up_like_a_host()
             self._namespace = _open_current_namespace()
 
     @contextlib.contextmanager
@@ -58,6 +48,18 @@ class PrivateNetwork:
                     destinations.add(socket.inet_ntop(socket.AF_INET6, packet[24:40]))
         # The kernel itself announces the device to the multicast groups of the link.
         return {address for address in destinations if not address.startswith("ff02:")}
+
+
+def _set_up_like_a_host() -> None:
+    """Give the current namespace an address and a default route of each family, but no way to a DNS server."""
+    rtnetlink.bring_up("lo")
+    rtnetlink.silence("outside")
+    rtnetlink.bring_up("outside")
+    rtnetlink.add_address("outside", "203.0.113.250/32")
+    rtnetlink.add_address("outside", "2001:db8:ffff::250/128")
+    rtnetlink.add_route("outside", "0.0.0.0/0")
+    rtnetlink.add_route("outside", "::/0")
+    rtnetlink.make_port_unreachable(_DNS_PORT)
 
 
 def _open_current_namespace() -> int:

@@ -19,6 +19,7 @@ from raftchaos.faults.netstack.netns import CommandError, NetNamespace
 from raftchaos.faults.proxy_adapter.managed import build_proxy_fault
 from raftchaos.faults.redirect.port_state import PodPort
 from raftchaos.faults.redirect.unredirected import UnredirectedConnections
+from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.selection import target_resolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
@@ -26,6 +27,12 @@ from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD, KubeletProbe
 from raftchaos.proxy.spec.proxy_spec import FaultSpec, to_proxy_name
 from tests.support.waiting import until
+
+
+@pytest.fixture(autouse=True)
+def _without_requirements(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Skip the trial of a TPROXY rule, which needs `nft`. None of these tests installs a rule."""
+    monkeypatch.setattr(capabilities, "require", lambda *_: None)
 
 
 def latency_on(target: str, key: str) -> FaultSpec:

@@ -1,7 +1,6 @@
 """Tests of /metrics: it matches the state, has every series from the start, and is bounded."""
 
 import math
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -10,10 +9,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
 from docs.pages.metrics import RUNNING, uses
-from raftchaos.analytics.results.analyst_report import AnalystReport, LatestComponents
+from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
-from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis
-from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, NoInsightReason, Prediction
+from raftchaos.analytics.results.objectives import SeriesAnalysis
+from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, NoInsightReason
 from raftchaos.client.messages.cluster import StateDifference
 from raftchaos.client.messages.faults import ActiveFault
 from raftchaos.cluster.leases.node_lease import NodeLease
@@ -45,12 +44,10 @@ from raftchaos.monitoring.metrics.task_series import (
     suite_shares_family,
 )
 from raftchaos.monitoring.peer_health import DriftReport, PeerHealth
-from tests.support.analytics.insights import WARNING
+from tests.support.analytics.analyzed_series import DAY, FILLING, NOW, SERIES, analyze
 from tests.support.core.state_machine_driver import finish_command, orchestration, step
 from tests.support.core.suite_cluster import FAILS, NOT_APPLICABLE, SuiteCluster, suite_of
 from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FakeMetricsSource, FixedClock, large_cluster_source
-from tests.support.requirements import require_programs
-from tests.support.sample_objectives import objective
 
 Key = tuple[str, tuple[tuple[str, str], ...]]
 
@@ -403,26 +400,6 @@ def test_the_state_of_the_analyst_is_exported(source: FakeMetricsSource, metrics
     assert samples[key("raftchaos_detection_seconds_bucket", le="90.0")] == 1
 
 
-NOW = FixedClock().wall()
-DAY = 86_400
-FILLING = replace(
-    WARNING,
-    metric='disk_percent{mountpoint="/var"}',
-    made_at=NOW,
-    crossing=Crossing(NOW + DAY, None, NOW + 3 * DAY),
-    long_range=Prediction(at=NOW + 3 * DAY, value=0.05, low=0.04, high=0.06),
-)
-SERIES = SeriesAnalysis(
-    metric=r'disks{instance="db:9100",job="node",volume="C:\\"}',
-    current=0.03,
-    last_reading_at=NOW,
-    insight=FILLING,
-    components=LatestComponents(observed=0.03, trend=0.04, seasonal=-0.01, remainder=0.0),
-    trend_per_hour=0.001,
-    anomaly_severity=0.5,
-)
-
-
 def values_of(metrics: MetricsExporter, series: str) -> dict[str, float]:
     """Return the values of an analyzed series, by statistic, by component, or else by family."""
     values = {}
@@ -431,13 +408,6 @@ def values_of(metrics: MetricsExporter, series: str) -> dict[str, float]:
         if labels.get("series") == series:
             values[labels.get("statistic") or labels.get("component") or name.removeprefix("raftchaos_")] = value
     return values
-
-
-def analyze(source: FakeMetricsSource, *series: SeriesAnalysis, alert_on_anomalies: bool = False) -> None:
-    disks = replace(objective("disks"), alert_on_anomalies=alert_on_anomalies)
-    source.do(commands.SaveObjectives([disks]))
-    source.collection["disks"] = CollectionState(CollectionStatus.OK)
-    source.analyst.objectives["disks"] = ObjectiveAnalysis(name="disks", kind=disks.kind, series=series)
 
 
 def test_a_series_has_twelve_values(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
@@ -591,20 +561,6 @@ def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounte
     bound = max_series(limits.MAX_NODES, RUNNING, limits.MAX_FINISHED_TASKS, limits.MAX_VOTERS)
     assert bound - limits.MAX_VOTERS <= len(sample_lines) <= bound  # This source has fewer voters than the maximum.
     assert len(text) < 1024 * 1024
-
-
-def test_promtool_takes_the_exposition(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
-    analyze(source, SERIES)
-    require_programs("promtool")
-    promtool = subprocess.run(
-        ["promtool", "check", "metrics"],
-        input=metrics.capture()(),
-        capture_output=True,
-        text=True,
-        timeout=30,
-        check=False,
-    )
-    assert promtool.returncode == 0, promtool.stdout + promtool.stderr
 
 
 def test_uses_are_read_from_dashboards_and_rules(tmp_path: Path) -> None:

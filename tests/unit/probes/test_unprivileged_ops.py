@@ -180,17 +180,10 @@ def test_a_link_local_address_is_closed_unless_the_operator_allows_it() -> None:
 
 def printed_with_addresses(code: str, *addresses: str) -> str:
     """Run Python code in a new network namespace with these loopback addresses, and return its output."""
-    setup_commands = "".join(f"ip address add {address}/24 dev lo; " for address in addresses)
+    setup_lines = ["from tests.support import rtnetlink", "rtnetlink.bring_up('lo')"]
+    setup_lines += [f"rtnetlink.add_address('lo', '{address}/24')" for address in addresses]
     process = subprocess.run(
-        [
-            "unshare",
-            "--net",
-            "sh",
-            "-ec",
-            f'ip link set lo up; {setup_commands}exec "$@"',
-            "sh",
-            *spawn.python_command("-c", code),
-        ],
+        ["unshare", "--net", *spawn.python_command("-c", "\n".join([*setup_lines, code]))],
         env=spawn.inherited_environment(),
         capture_output=True,
         text=True,
@@ -205,10 +198,10 @@ def printed_with_addresses(code: str, *addresses: str) -> str:
 def test_the_same_port_of_another_machine_is_open() -> None:
     """Nobody has the address, so the connection stays pending."""
     code = """if True:
-        import subprocess
         from raftchaos.probes.access.interface import ProbePolicy
         from raftchaos.probes.access.unprivileged_ops import start_connect
-        subprocess.run(["ip", "route", "add", "198.51.100.0/24", "dev", "lo"], check=True)
+        from tests.support import rtnetlink
+        rtnetlink.add_route("lo", "198.51.100.0/24")
         start_connect("198.51.100.1", 7480, ProbePolicy(blocked_ports=frozenset([7480]))).close()
         print("open")
     """

@@ -2,6 +2,7 @@
 
 import os
 import re
+import socket
 import subprocess
 import sys
 
@@ -63,7 +64,7 @@ def test_a_test_that_reaches_beyond_loopback_fails_although_it_handles_the_error
 
 @pytest.mark.root
 def test_the_packets_of_a_child_process_are_noticed(tmp_path):
-    assert "outside" in subprocess.run(["ip", "link"], capture_output=True, text=True, check=True).stdout
+    assert "outside" in dict(socket.if_nameindex()).values()
     assert blamed_hosts(tmp_path, "test_child") == {"test_child": "192.0.2.2"}
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import subprocess
+import sys
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -160,8 +161,10 @@ async def test_a_page_of_another_site_is_refused(console: RunningConsole) -> Non
 @pytest.mark.root
 async def test_another_local_user_is_refused_even_with_the_link(console: RunningConsole) -> None:
     link = console.server.link()
+    # The child changes its user after its imports, because other users may be unable to read this Python.
     code = (
-        "import http.client, sys\n"
+        "import encodings.idna, http.client, os, sys\n"
+        "os.setuid(int(sys.argv[3]))\n"
         "connection = http.client.HTTPConnection(sys.argv[1])\n"
         "connection.request('POST', '/api/v1/session', sys.argv[2], {'Content-Type': 'application/json'})\n"
         "print(connection.getresponse().status)"
@@ -170,8 +173,7 @@ async def test_another_local_user_is_refused_even_with_the_link(console: Running
     for user, status in ((65534, 403), (0, 200)):
         result = await asyncio.to_thread(
             subprocess.run,
-            ["/usr/bin/python3", "-c", code, console.server.address, body],
-            user=user,
+            [sys.executable, "-c", code, console.server.address, body, str(user)],
             capture_output=True,
             text=True,
             timeout=60,
