@@ -41,7 +41,7 @@ help:
 	@echo "make bench     time the features beside etcd, HAProxy and others (about ten minutes; as root)"
 	@echo "make soak      run 10,000 simulated clusters, 100,000 generated documents, repeated kills, random failures and all scans (hours; as root)"
 	@echo "make clean     remove the environment, the builds and the caches"
-	@echo "CONTRIBUTING.md explains .ci/run, and how to run the other tests with pytest."
+	@echo "docs/development/ci.md explains .ci/run, and docs/development/tests.md how to run the other tests with pytest."
 
 $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 15) else f"found Python {sys.version.split()[0]}, raftchaos needs 3.15 or newer: make PYTHON=python3.15 ...")'

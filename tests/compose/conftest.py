@@ -12,7 +12,7 @@ from tests.support.requirements import require
 
 @pytest.fixture
 def project() -> Iterator[ComposeProject]:
-    require(Path("/run/docker.sock").is_socket(), "a Docker engine; see CONTRIBUTING.md")
+    require(Path("/run/docker.sock").is_socket(), "a Docker engine; see docs/development/tests.md")
     with compose_project() as new_project:
         yield new_project
 

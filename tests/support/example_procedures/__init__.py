@@ -1,1 +1,1 @@
-"""A kind of trial that is not built in, as an example for CONTRIBUTING.md."""
+"""A kind of trial that is not built in, as an example for docs/development/scan.md."""

@@ -73,7 +73,7 @@ def missing_node_requirement() -> str:
         if shutil.which(name) is None:
             return f"{name} (Debian's {package})"
     if not (_CGROUP_ROOT / "memory").is_dir():
-        return "cgroup v1, or a cluster in RAFTCHAOS_TEST_KUBECONFIG (see CONTRIBUTING.md)"
+        return "cgroup v1, or a cluster in RAFTCHAOS_TEST_KUBECONFIG (see docs/development/tests.md)"
     return ""
 
 

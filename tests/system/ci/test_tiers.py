@@ -19,6 +19,7 @@ from tests.support.paths import REPOSITORY_ROOT
 from tests.support.requirements import require_programs
 
 MAX_MAKE_TARGETS = 15
+WITH_BASE_PROGRAMS = ".ci/with-base-programs"
 COLLECTION_TIMEOUT_SECONDS = 900
 """The collection imports every test module, and competes for the processor with clusters and browsers."""
 REPETITION = re.compile(r" --(runs|busy|seeds|userland-proxy)\b")
@@ -56,7 +57,7 @@ def run(command: list[str], timeout_seconds: float = 300) -> subprocess.Complete
 
 def pytest_arguments_of(suite: Suite) -> list[list[str]]:
     """Return the arguments of each pytest command that a suite would run."""
-    commands = suite.command.removesuffix(" &").removesuffix(" ;")
+    commands = suite.command.removesuffix(" &").removesuffix(" ;").removeprefix(f"{WITH_BASE_PROGRAMS} ")
     if commands.startswith("make ") and "pytest" not in commands:
         dry_run = run([*shlex.split(commands), "--dry-run"])
         assert dry_run.returncode == 0, dry_run.stderr
@@ -127,11 +128,23 @@ def test_the_hosted_workflow_runs_every_suite() -> None:
 
 
 @pytest.mark.gate
-def test_the_guide_for_contributors_says_when_to_run_each_suite_of_the_release_tier() -> None:
-    cells = re.findall(r"^\| (`[a-z`, -]+`) \|", read("CONTRIBUTING.md"), re.M)
+def test_the_page_on_ci_says_when_to_run_each_suite_of_the_release_tier() -> None:
+    cells = re.findall(r"^\| (`[a-z`, -]+`) \|", read("docs/development/ci.md"), re.M)
     assert set(re.findall("[a-z-]+", " ".join(cells))) == {
         suite.name for suite in SUITES if suite.tier in ("release", "soak")
     }
+
+
+@pytest.mark.gate
+@pytest.mark.root
+def test_the_unit_suite_sees_only_the_programs_that_the_readme_names() -> None:
+    (unit,) = (suite for suite in SUITES if suite.name == "unit")
+    assert unit.command.startswith(f"{WITH_BASE_PROGRAMS} make test")
+    named = ["python3", "make", "git", "sh", "mount"]
+    others = ["nft", "/usr/sbin/nft", "/sbin/ip", "openssl", "node", "gcc", "curl", "micromamba", "promtool"]
+    script = 'for program; do ! command -v "$program" > /dev/null || echo "$program"; done'
+    result = run([WITH_BASE_PROGRAMS, "bash", "-c", script, "bash", *named, *others])
+    assert result.stdout.split() == named, result.stderr
 
 
 @pytest.mark.gate

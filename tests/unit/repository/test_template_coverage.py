@@ -11,4 +11,4 @@ def test_every_template_has_a_test_that_requires_a_failure_and_one_that_requires
     for name in (*TEMPLATES, *scenarios.names()):
         required_runs |= {TemplateRun(name, "failed"), TemplateRun(name, "passed")}
 
-    assert declared_runs(REPOSITORY_ROOT / "tests") == required_runs, 'see "Write a test" in CONTRIBUTING.md'
+    assert declared_runs(REPOSITORY_ROOT / "tests") == required_runs, "see docs/development/tests.md"

@@ -55,9 +55,10 @@ def test_commands_and_their_options_exist(name: str) -> None:
         command.make_parser(click.Context(command)).parse_args(arguments)  # raises if an option does not exist
 
 
-def test_links_of_the_readme_resolve() -> None:
+@pytest.mark.parametrize("name", ["README.md", "CONTRIBUTING.md"])
+def test_links_outside_the_site_resolve(name: str) -> None:
     """`make docs` checks the links of all other pages."""
-    links = re.findall(r'(?:\]\(|src=")([^)#"]+)', README.read_text())
+    links = re.findall(r'(?:\]\(|src=")([^)#"]+)', (ROOT / name).read_text())
     assert links
     assert [link for link in links if not (ROOT / link).exists()] == []
 
