@@ -124,7 +124,7 @@ class PrintedFault(CatalogFault[PacketRejectParameters]):
 def add_components(
     group: asyncio.TaskGroup, number: int, store_file: Path, peer: PeerContext, renewer: LeaseRenewer, data_dir: Path
 ) -> Sequence[str]:
-    """Start the components that `raftchaos.peer.wiring` has for lookups and runs."""
+    """Start the components that `raftchaos.peer.components.node` builds for lookups and runs."""
     read_own_inventory = partial(read_inventory, number, store_file)
     proxy: Any = SimpleNamespace(ready=True)
     reaper: Any = SimpleNamespace(running=True, lease_end=float("inf"))

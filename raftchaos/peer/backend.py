@@ -24,7 +24,6 @@ from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.exposition import MetricsExporter
 from raftchaos.monitoring.peer_health import DriftReport
 from raftchaos.node.agent.agent import Agent
-from raftchaos.node.agent.capability_check import CapabilityChecker
 from raftchaos.node.agent.halts import LocalHalts
 from raftchaos.node.agent.revert_check import RevertChecker
 from raftchaos.node.agent.state_comparison import StateComparison
@@ -41,7 +40,6 @@ from raftchaos.node.joining.peer_replica import PeerReplica
 from raftchaos.node.kubernetes.account_review import AccountReviewer
 from raftchaos.node.objectives.collector import Collector
 from raftchaos.node.observation.analytics_feed import AnalyticsFeed
-from raftchaos.node.observation.probe_manager import ProbeMultiplexer
 from raftchaos.node.observation.public_traffic import PublicTraffic
 from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.observation.report_store import ReportStore
@@ -50,7 +48,6 @@ from raftchaos.node.proxies.proxy_manager import ProxyManager
 from raftchaos.node.security.access import AccessManager
 from raftchaos.node.security.identity import PeerIdentity
 from raftchaos.node.services.discovery import Discovery
-from raftchaos.node.services.service_lookup import ServiceLookup
 from raftchaos.node.services.service_mapping import ServiceMapper
 from raftchaos.node.submissions import Submissions
 from raftchaos.peer.lifecycle.reload import Reloader
@@ -69,8 +66,7 @@ class PeerBackend:
     proxy_manager: ProxyManager
     membership: MembershipManager
     state_comparison: StateComparison
-    capability_checker: CapabilityChecker
-    service_lookup: ServiceLookup
+    submissions: Submissions
     report_exchange: HealthReports
     executor: FaultExecutor
     feed: EventFeed
@@ -94,7 +90,6 @@ class PeerBackend:
     reports: ReportCollector
     peers: PeerFanout
     warnings: OwnWarnings
-    probes: ProbeMultiplexer
     queries: QueryProcess
     reloader: Reloader
     discovery: Discovery
@@ -110,17 +105,10 @@ class PeerBackend:
         self.access = AccessManager(self.peer, self.identity)
         self.admission = Admission(self.access, self.replica, self.membership)
         self.metrics = MetricsExporter(self, self.clock, self.counts)
-        submissions = Submissions(
-            self.peer,
-            service_lookup=self.service_lookup,
-            capability_checker=self.capability_checker,
-            proxies=self.proxy_manager,
-            probes=self.probes,
-        )
-        self.resolve_pods = submissions.resolve_pods
-        self.check_targets = submissions.check_targets
-        self.preview_metrics = submissions.preview_metrics
-        self.submit = submissions.submit
+        self.resolve_pods = self.submissions.resolve_pods
+        self.check_targets = self.submissions.check_targets
+        self.preview_metrics = self.submissions.preview_metrics
+        self.submit = self.submissions.submit
         self.status = self.replica.status
         self.replication_lag = self.replica.replication_lag
         self.replica_metrics = self.replica.replica_metrics

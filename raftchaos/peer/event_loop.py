@@ -30,6 +30,7 @@ from raftchaos.node.joining.join import open_replica
 from raftchaos.node.log_clock import LogClock
 from raftchaos.node.security.identity import PeerIdentity
 from raftchaos.node.wakeups import wait_for_event
+from raftchaos.peer.components.core import build_core
 from raftchaos.peer.conversion.upgrade_check import check_upgrade
 from raftchaos.peer.lifecycle.reload import Invocation, Reloader
 from raftchaos.peer.lifecycle.shutdown import await_unwrapped
@@ -188,11 +189,12 @@ async def _run(
         replica = await _run_unless_stopped(
             stop_requested, open_replica(settings, directory, state_machine, tls_identity, log_clock, handover=handover)
         )
-        peer = Peer(settings, directory, replica, state_machine, clock, log_clock, tls_identity, requests.reloader)
+        core = build_core(settings, directory, replica, state_machine, clock, log_clock, tls_identity)
+        peer = Peer(core, requests.reloader)
         if usage_lock is None or not owners.is_enabled:  # The peer of a test run starts it on demand.
-            peer.monitoring.analyst.start()
+            peer.node.monitoring.analyst.start()
         if eager:
-            peer.monitoring.probes.prestart()
+            peer.node.monitoring.probes.prestart()
         await _serve(settings, peer, requests, handover, is_temporary=usage_lock is not None)
     except _StopRequestedError:
         LOGGER.info("%s was stopped during startup", settings.name)
@@ -254,7 +256,7 @@ async def _serve(
         await _run_unless_stopped(stop_requested, peer.start(handover))
     except BaseException:
         # A service may depend on the proxies that were already running.
-        await peer.close(with_proxies=not peer.data_plane.proxy.has_inherited_process)
+        await peer.close(with_proxies=not peer.node.data_plane.proxy.has_inherited_process)
         raise
     gc.collect()
     gc.freeze()  # The objects that exist now are long-lived, so the collector can skip them.
@@ -262,9 +264,9 @@ async def _serve(
     shorten_gil_waits()
     LOGGER.info("%s serves its API at %s and Raft at %s", settings.name, settings.listen, settings.raft_listen)
     peer_task = asyncio.create_task(peer.run())
-    reload_task = asyncio.create_task(requests.reload_on_signal(peer.proxies.temporary.names))
+    reload_task = asyncio.create_task(requests.reload_on_signal(peer.node.data_plane.proxies.temporary.names))
     try:
-        await peer.shutdown_monitor.wait(peer_task, stop_requested)
+        await peer.core.shutdown_monitor.wait(peer_task, stop_requested)
     finally:
         reload_task.cancel()
         try:
@@ -272,12 +274,12 @@ async def _serve(
         finally:
             # After an error, the proxies keep relaying as they do after SIGKILL, because the peer is expected back.
             is_stopped = stop_requested.is_set() and not reloader.is_requested
-            is_final = is_stopped or is_temporary or peer.shutdown_monitor.removed
+            is_final = is_stopped or is_temporary or peer.core.shutdown_monitor.removed
             await _close(peer, with_proxies=is_final, is_reload=reloader.is_requested)
     if reloader.is_requested:
         return
     LOGGER.info("%s has ended", settings.name)
-    if runs := sorted({fault.run for fault in peer.agent.unreverted_faults()}):
+    if runs := sorted({fault.run for fault in peer.node.runs.agent.unreverted_faults()}):
         raise RevertFailed(
             f"the faults of {join_names(runs)} may still be active; the watchdog keeps trying to revert them"
         )
@@ -296,15 +298,16 @@ async def _shut_down(peer: Peer, peer_task: asyncio.Task[None], departure: Depar
 
 async def _close(peer: Peer, *, with_proxies: bool, is_reload: bool) -> None:
     """Close the peer, and say what becomes of the traffic through its proxies."""
+    proxies = peer.node.data_plane.proxies
     try:
         if with_proxies:
-            for warning in await peer.proxies.shutdown_warnings(peer.registration.proxy_usage.names):
+            for warning in await proxies.shutdown_warnings(peer.node.member.registration.proxy_usage.names):
                 LOGGER.warning("%s", warning)
-        elif not is_reload and (names := peer.proxies.names()):
+        elif not is_reload and (names := proxies.names()):
             LOGGER.warning(
                 "the proxies keep relaying for %g minutes, and then close unless the peer is started again: %s",
                 limits.PROXY_ORPHAN_TIMEOUT / 60,
                 join_names(list(names)),
             )
     finally:
-        await peer.close(with_proxies=with_proxies or not peer.proxies.names())
+        await peer.close(with_proxies=with_proxies or not proxies.names())

@@ -44,6 +44,7 @@ from raftchaos.node.joining.peer_replica import PeerReplica
 from raftchaos.node.joining.rejoin import Rejoiner
 from raftchaos.node.log_clock import LogClock
 from raftchaos.node.observation.report_collector import ReportCollector
+from raftchaos.node.submissions import Submissions
 from raftchaos.peer.backend import PeerBackend
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
 from raftchaos.raft.replica import ReplicaConfig
@@ -263,15 +264,18 @@ class PeerProcess:
             self.lease_renewer.add_listener(listener)
 
     def _services(self, peer: PeerContext) -> PeerBackend:
+        unused: Any = _Unused()
+        submissions = Submissions(peer, service_lookup=unused, capability_checker=unused, proxies=unused, probes=unused)
         used_parts: dict[str, Any] = {
             "peer": peer,
             "replica": self.replica,
             "agent": self.agent,
             "halts": self.halts,
             "membership": self.membership,
+            "submissions": submissions,
             "identity": None,
         }
-        all_parts: Any = {**dict.fromkeys((field.name for field in fields(PeerBackend)), _Unused()), **used_parts}
+        all_parts: Any = {**dict.fromkeys((field.name for field in fields(PeerBackend)), unused), **used_parts}
         return PeerBackend(**all_parts)
 
     def _describe(self) -> RegisterNode:

@@ -1,8 +1,8 @@
 """Checks that the installed code and the new settings can take the place of a running peer.
 
 The check runs in a child process of that peer, and changes nothing. It covers each step of a start that depends on the
-settings, and the changes with which the peer would start but lose its cluster. A new step of that kind in `event_loop`
-or in `raftchaos.peer.wiring` needs its counterpart here.
+settings, and the changes with which the peer would start but lose its cluster. A new step of that kind in `event_loop`,
+`wiring` or `components` of `raftchaos.peer` needs its counterpart here.
 """
 
 import socket
