@@ -1,6 +1,5 @@
 """Validation of the annotations that give an experiment a cell in the dependency table."""
 
-import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -12,16 +11,12 @@ from raftchaos.experiments.validation.faults import ValidationContext
 
 ACCEPTED_ANNOTATION: Final = "raftchaos.io/accepted"
 """The reason for which the user accepts that the cell fails."""
-RUN_ANNOTATION: Final = "raftchaos.io/run-started-ms"
-DIGEST_ANNOTATION: Final = "raftchaos.io/source-digest"
-"""`raftchaos run` of 0.4.0 adds this and the previous annotation to what it submits. See `CellDefinition`."""
 REPAIRED_ANNOTATION: Final = "raftchaos.io/repaired"
 """The names of `raftchaos run --repaired`, one on each line."""
 
-_TEXT_ANNOTATIONS: Final = (SERVICE_ANNOTATION, DEPENDENCY_ANNOTATION, ACCEPTED_ANNOTATION, DIGEST_ANNOTATION)
+_TEXT_ANNOTATIONS: Final = (SERVICE_ANNOTATION, DEPENDENCY_ANNOTATION, ACCEPTED_ANNOTATION)
 _SWITCH_WORDS: Final = ("true", "false", "yes", "no", "on", "off")
 """These are read as text, so `false` would be a reason, and accept the failure."""
-_MILLISECONDS: Final = re.compile(r"[0-9]{1,14}")
 
 
 def resolve_cell(context: ValidationContext, annotations: Mapping[str, str]) -> CellDefinition | None:
@@ -39,8 +34,6 @@ def resolve_cell(context: ValidationContext, annotations: Mapping[str, str]) -> 
         dependency=annotations.get(DEPENDENCY_ANNOTATION),
         fault=annotations[FAULT_ANNOTATION],
         acceptance=acceptance_in(annotations),
-        run_started_ms=int(annotations[RUN_ANNOTATION]) if RUN_ANNOTATION in annotations else None,
-        source_digest=annotations.get(DIGEST_ANNOTATION),
     )
 
 
@@ -63,6 +56,4 @@ def _find_violations(annotations: Mapping[str, str]) -> dict[str, str]:
         expected_by_name[ACCEPTED_ANNOTATION] = "the reason for accepting the failure, or no such annotation"
     if annotations.get(FAULT_ANNOTATION) not in tuple(FaultKind):
         expected_by_name[FAULT_ANNOTATION] = f"one of {', '.join(FaultKind)}"
-    if not _MILLISECONDS.fullmatch(annotations.get(RUN_ANNOTATION, "0")):
-        expected_by_name[RUN_ANNOTATION] = "a time in milliseconds since 1970"
     return expected_by_name

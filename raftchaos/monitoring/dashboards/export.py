@@ -48,7 +48,7 @@ def export(generated: GeneratedFiles, runbooks: str = DEFAULT_RUNBOOKS_URL) -> l
         raise UsageError(f"invalid runbooks URL {runbooks[:100]!r}: expected one that begins with https:// or http://")
     folder = generated.folder
     dashboards_path = json.dumps(str(folder.absolute() / "dashboards"), ensure_ascii=False)  # Also valid in YAML.
-    replacements = {DEFAULT_RUNBOOKS_URL: _runbooks_page(runbooks), _BUNDLED_DASHBOARDS_PATH: dashboards_path}
+    replacements = {DEFAULT_RUNBOOKS_URL: runbooks, _BUNDLED_DASHBOARDS_PATH: dashboards_path}
     runbooks_folder = runbooks.rstrip("/").removesuffix(".md")
     released_replacements = {_RELEASED_RUNBOOKS_URL: runbooks_folder, _BUNDLED_DASHBOARDS_PATH: dashboards_path}
     paths = []
@@ -67,12 +67,6 @@ def export(generated: GeneratedFiles, runbooks: str = DEFAULT_RUNBOOKS_URL) -> l
             f"{folder} cannot be written: {error.strerror}", hint="choose a folder that you can write to"
         ) from error
     return paths
-
-
-def _runbooks_page(url: str) -> str:
-    """Return the URL of the runbooks' page. A URL of the folder that 0.4.0 had leads to the page that replaces it."""
-    folder = url.rstrip("/")
-    return f"{folder}.md" if folder.endswith("/guides/runbooks") else url
 
 
 def _digest_if_released(file: Path, name: Path, replacements: Mapping[str, str]) -> list[str]:

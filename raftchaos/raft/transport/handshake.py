@@ -25,7 +25,10 @@ _LOGGED_PER_HOST_AND_MINUTE: Final = 20
 """The maximum number of log messages about rejected connections from one host in one minute."""
 _MAX_REASON_LENGTH: Final = 200
 _OTHER_PROTOCOL: Final = "incompatible releases"
-"""The beginning of the refusal of another protocol. Earlier releases send no code for it, so it must not change."""
+"""The beginning of the refusal of another protocol.
+
+It must not change: during a rolling upgrade, the peers of both releases recognize each other's refusal by this text.
+"""
 
 _NonEmpty = Annotated[str, Meta(min_length=1)]
 

@@ -174,7 +174,7 @@ _GAPS: Final = {
 def explain(code: str, text: str, parts: Explanation | None, request: str, result: ScanResult) -> Explanation:
     """Return a check's own explanation of a reason or, if it has none, that of the `Gap` with this code.
 
-    A `text` that comes without its `parts`, as in a result of 0.4.0, is the cause as a whole.
+    A `text` without `parts` has neither a remedy nor a remark, so all of it is the cause.
     """
     if not text:
         return explain_gap(Gap(code), request, result.requests)

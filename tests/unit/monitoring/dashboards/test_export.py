@@ -39,21 +39,11 @@ def test_all_dashboards_and_monitoring_files_are_exported(tmp_path: Path) -> Non
         assert json.loads(text) if file.suffix == ".json" else yaml.safe_load(text)
 
 
-@pytest.mark.parametrize(
-    ("url", "page"),
-    [
-        pytest.param("https://wiki.example/runbooks/", "https://wiki.example/runbooks/", id="page"),
-        pytest.param(
-            "https://git.example/docs/guides/runbooks/",
-            "https://git.example/docs/guides/runbooks.md",
-            id="folder of 0.4.0",
-        ),
-    ],
-)
-def test_the_runbook_url_is_configurable(tmp_path: Path, url: str, page: str) -> None:
+def test_the_runbook_url_is_configurable(tmp_path: Path) -> None:
+    url = "https://wiki.example/runbooks/"
     assert main(["dashboards", "export", str(tmp_path), "--no-job", "--runbooks", url]) == 0
     alerts = (tmp_path / "prometheus" / "rules" / "raftchaos-alerts.yml").read_text()
-    assert f"runbook_url: {page}#raftchaosnoleader\n" in alerts
+    assert f"runbook_url: {url}#raftchaosnoleader\n" in alerts
     assert not [file for file in tmp_path.rglob("*.*") if file.is_file() and DEFAULT_RUNBOOKS_URL in file.read_text()]
 
 
