@@ -55,10 +55,9 @@ _CONNECTION: Final = re.compile(rb"\nconnection:([^\r\n]*)", re.I)
 _EXPECT_CONTINUE: Final = re.compile(rb"\nexpect:[ \t]*100-continue", re.I)
 
 # Ordinary fields are single lines that do not affect framing, `Expect` handling or upgrades. The lookahead excludes
-# names that start like Content-Length, Transfer-Encoding, Expect or Upgrade. Each line is matched possessively (without
-# backtracking), so that a failed match costs no more than a successful one. The outer group uses `*` rather than `*+`,
-# because Python 3.11 can resume at the wrong position after a possessively repeated group.
-_ORDINARY_FIELDS: Final = rb"(?:(?![CETUcetu](?i:ontent.?l|rans|xpect|pgrade:))[A-Za-z][ -~]*+\r\n)*"
+# names that start like Content-Length, Transfer-Encoding, Expect or Upgrade. The lines are matched possessively
+# (without backtracking), so that a failed match costs no more than a successful one.
+_ORDINARY_FIELDS: Final = rb"(?:(?![CETUcetu](?i:ontent.?l|rans|xpect|pgrade:))[A-Za-z][ -~]*+\r\n)*+"
 # A simple message has only ordinary fields and at most one Content-Length.
 _SIMPLE_HEADER_SECTION: Final = (
     _ORDINARY_FIELDS + rb"(?:[Cc]ontent-[Ll]ength: ([0-9]{1,15})\r\n" + _ORDINARY_FIELDS + rb")?\r\n"

@@ -16,7 +16,6 @@ FIRST_SLOT: Final = 1000
 """The number of the first slot. It tells slots from the small numbers that sqlglot adds as default arguments."""
 _MAX_SLOTS: Final = 20_000
 
-# No group has a possessive quantifier, since Python before 3.11.5 matches those wrongly if they contain a lookahead.
 _WORD: Final = rb"[a-z_\x80-\xff][\w$\x80-\xff]*+"
 _PLAIN_PUNCTUATION: Final = rb"[\s,()=]++"
 """Characters that can begin no other token. Taking them, and qualified names, at once speeds up lists of columns."""
@@ -27,13 +26,13 @@ _POSTGRESQL_TOKENS: Final = rb"""
     | e'(?P<escaped>(?:[^'\\]++|\\.|'')*)' | n?'(?P<string>(?:[^']++|'')*)'
     | (?P<tag>\$\w{0,63}+\$)(?P<verbatim>.*?)(?P=tag) %(common)s
     | (?P<code>(?:"[^"]*+"(?:\."[^"]*+")? | %(plain)s | (?![ebnx]')%(word)s
-        | (?!--|/\*|\.\d)[^\w'"$\x80-\xff])+)"""
+        | (?!--|/\*|\.\d)[^\w'"$\x80-\xff])++)"""
 _MYSQL_TOKENS: Final = rb"""
     (?P<comment>(?:--(?=\s)|\#)[^\n]*+|/\*M?!\d*+|/\*.*?\*/|\*/(?!\*)|%(charset)s) | (?P<placeholder>\?)
     | (?P<name>(?!0[xb]|\d++e[-+]?\d)\d++%(word)s)
     | n?(?P<quote>['"])(?P<escaped>(?:[^'"\\]++|\\.|(?P=quote){2}|(?!(?P=quote))['"])*)(?P=quote) %(common)s
     | (?P<code>(?:`[^`]*+`(?:\.`[^`]*+`)? | %(plain)s | (?![bnx]'|%(charset)s)%(word)s
-        | (?!--\s|/\*|\*/(?!\*)|\.\d)[^\w'"`?\#\x80-\xff])+)"""
+        | (?!--\s|/\*|\*/(?!\*)|\.\d)[^\w'"`?\#\x80-\xff])++)"""
 """MySQL executes the content of a comment that begins with `/*!`, so only its delimiters count as a comment."""
 _PARTS: Final = {
     b"word": _WORD,
