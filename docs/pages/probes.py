@@ -38,7 +38,7 @@ Before the first fault, a response needs a 2xx status, or the HTTP redirect that
 | reported errors | JSON gains `error`, `"ok": false` or `"code": 500`; a stream ends with an error event | `body` |
 | kind of page | the title or first `h1` names an error; a password field appears; a text begins with "Error" | `body` |
 | length | the body is empty, or is only the beginning of a plain text that never varied | `body` |
-| end | JSON is invalid; `</html>`, a gzip trailer or a final event such as `[DONE]` is missing | (always compared) |
+| end | invalid JSON; no `</html>`, no end of gzip or zstd, or no final event such as `[DONE]` | (always compared) |
 
 Other content may change, so a fallback or an empty list is a good response. Error pages are recognized only by common
 English words, so for any other one, use `expect.body` to require something that it lacks.

@@ -6,6 +6,7 @@
 - `system` gives access to the operating system, and `subprocesses` starts and confines child processes.
 - `network` has addresses and HTTP clients, and `http_server` the server behind the HTTP ports.
 - `identity` has certificates, tokens and roles, and `concealment` hides secret values.
+- `zstandard` decompresses untrusted data in that format.
 - `verdict` has the verdicts of experiments and scans.
 - `counters` has histograms and rolling counters.
 - `events`, `runs` and `node_selection` define a cluster's events, a run's ID and status, and the rule for its nodes.

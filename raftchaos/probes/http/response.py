@@ -12,11 +12,11 @@ import aiohttp
 from aiohttp.helpers import parse_mimetype
 from multidict import CIMultiDict
 
-from raftchaos.common import limits
+from raftchaos.common import limits, zstandard
 
 _WBITS_GZIP_OR_ZLIB: Final = 32 + zlib.MAX_WBITS
 """The `wbits` value with which zlib accepts both the gzip and the zlib format."""
-_COMPRESSED_ENCODINGS: Final = ("gzip", "x-gzip", "deflate")
+_ZLIB_ENCODINGS: Final = ("gzip", "x-gzip", "deflate")
 _CHARSETS: Final = {
     name: codecs.lookup(name) for name in ("utf-8", "us-ascii", "iso-8859-1", "iso-8859-15", "windows-1252", "utf-16")
 }
@@ -79,13 +79,26 @@ def decode_response(status: int, headers: CIMultiDict[str], body: bytes, is_comp
     its size, so only its beginning is decompressed.
     """
     is_unfinished = False
-    if body and headers.get("Content-Encoding", "").lower() in _COMPRESSED_ENCODINGS:
-        decompressor = zlib.decompressobj(_WBITS_GZIP_OR_ZLIB)
-        with contextlib.suppress(zlib.error):  # If decompression fails, the body is used as it arrived.
-            body = decompressor.decompress(body, limits.MAX_PROBE_BODY_BYTES)
-            # A stream that the service itself cut short is the entire body, and must be checked as such.
-            is_complete = decompressor.eof or (is_complete and len(body) < limits.MAX_PROBE_BODY_BYTES)
-            is_unfinished = is_complete and not decompressor.eof
+    if body and (content := _decompress(body, headers.get("Content-Encoding", "").lower(), is_complete)):
+        body, has_end = content
+        # A stream that the service itself cut short is the entire body, and must be checked as such.
+        is_complete = has_end or (is_complete and len(body) < limits.MAX_PROBE_BODY_BYTES)
+        is_unfinished = is_complete and not has_end
     charset = parse_mimetype(headers.get("Content-Type", "")).parameters.get("charset", "")
     text, _ = _CHARSETS.get(charset.lower(), _CHARSETS["utf-8"]).decode(body, "replace")
     return HttpResponse(status, headers, text.removeprefix("\ufeff"), is_complete, is_unfinished)
+
+
+def _decompress(body: bytes, coding: str, is_complete: bool) -> tuple[bytes, bool] | None:
+    """Return the beginning of a body's content and whether that is all, or None if the body cannot be decompressed."""
+    with contextlib.suppress(zlib.error, zstandard.ZstandardError):
+        if coding in _ZLIB_ENCODINGS:
+            decompressor = zlib.decompressobj(_WBITS_GZIP_OR_ZLIB)
+            return decompressor.decompress(body, limits.MAX_PROBE_BODY_BYTES), decompressor.eof
+        if coding == "zstd" and zstandard.is_available():
+            stream = zstandard.ZstandardStream(zstandard.HTTP_WINDOW_LOG)
+            content = stream.decompress_start(body, limits.MAX_PROBE_BODY_BYTES + 1)
+            # If only a part of the body was read, further frames may follow the last complete one.
+            has_end = is_complete and len(content) <= limits.MAX_PROBE_BODY_BYTES and not stream.is_within_frame
+            return content[: limits.MAX_PROBE_BODY_BYTES], has_end
+    return None

@@ -26,7 +26,7 @@ _HeaderName = Annotated[
 class HttpModifyParameters(ResponseFaultParameters):
     """Changes HTTP responses or requests. Their declared length is adjusted to the new body, so they remain valid.
 
-    `keepBytes` and `corruptRate` act on the decoded content of a compressed body.
+    `keepBytes` and `corruptRate` act on the decoded content of a body in gzip, deflate or zstd.
     """
 
     direction: Annotated[

@@ -1,18 +1,21 @@
 """Content codings (RFC 9110, 8.4.1): the decompression of bodies, and the negotiation of codings that allow it.
 
-The proxy decodes gzip and deflate. It keeps servers from choosing any other coding, such as Brotli or Zstandard, by
-removing that coding from the request's Accept-Encoding.
+The proxy decodes gzip, deflate and zstd. It keeps servers from choosing any other coding, such as Brotli, by removing
+that coding from the request's Accept-Encoding.
 """
 
 import zlib
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from raftchaos.common import zstandard
+
 MAX_DECODED_BYTES: Final = 8 * 1024 * 1024
 """The most content to which one read of compressed HTTP bodies may expand. This is 32 times PROXY_BUFFER_BYTES."""
 _IDENTITY: Final = b"identity"
 _DEFLATE: Final = b"deflate"
-DECODABLE_CODINGS: Final = frozenset({b"gzip", b"x-gzip", _DEFLATE})
+_ZSTD: Final = b"zstd"
+_ZLIB_CODINGS: Final = frozenset({b"gzip", b"x-gzip", _DEFLATE})
 _GZIP_WINDOW_BITS: Final = 16 + zlib.MAX_WBITS
 _GZIP_FIRST_BYTE: Final = 0x1F  # The start of each member of a gzip body (RFC 1952, 2.3.1).
 _ZLIB_METHOD_MASK: Final = 0x0F  # The compression method in the first byte of a zlib stream (RFC 1950, 2.2).
@@ -21,6 +24,11 @@ _PIECE_BYTES: Final = 64 * 1024
 
 class DecodingError(Exception):
     """A body is not valid in its content coding, or expands too much."""
+
+
+def decodable_codings() -> frozenset[bytes]:
+    """Return the codings that this Python can decode."""
+    return _ZLIB_CODINGS | {_ZSTD} if zstandard.is_available() else _ZLIB_CODINGS
 
 
 def parse_codings(field_values: Iterable[bytes]) -> list[bytes]:
@@ -57,18 +65,16 @@ class DecodingBudget:
 
 
 class ContentDecoder:
-    """Decompresses a body that arrives in parts. Its coding must be one of `DECODABLE_CODINGS`.
+    """Decompresses a body that arrives in parts. Its coding must be one of `decodable_codings`.
 
     Like most clients, it ignores any bytes that follow the compressed data.
     """
 
-    __slots__ = ("_budget", "_coding", "_decompressor", "_has_ended")
+    __slots__ = ("_budget", "_stream")
 
     def __init__(self, coding: bytes, budget: DecodingBudget) -> None:
-        self._coding = coding
         self._budget = budget
-        self._has_ended = False
-        self._decompressor: zlib._Decompress | None = None
+        self._stream = zstandard.ZstandardStream(zstandard.HTTP_WINDOW_LOG) if coding == _ZSTD else _ZlibStream(coding)
 
     def decode(self, data: bytes, *, is_last: bool) -> Iterator[bytes]:
         """Yield the content of the next part in small pieces, so that a caller who needs only some of it can stop.
@@ -76,6 +82,33 @@ class ContentDecoder:
         Raises:
             DecodingError: The body is invalid or incomplete, or the budget is exhausted.
         """
+        try:
+            for piece in self._stream.decompress(data):
+                self._budget.spend(len(piece))
+                yield piece
+        except (zlib.error, zstandard.ZstandardError) as error:
+            raise DecodingError(str(error)) from error
+        if is_last and self._stream.is_within_frame:
+            raise DecodingError("the compressed body is incomplete")
+
+
+class _ZlibStream:
+    """Decompresses gzip or deflate, with the interface of `ZstandardStream`."""
+
+    __slots__ = ("_coding", "_decompressor", "_has_ended")
+
+    def __init__(self, coding: bytes) -> None:
+        self._coding = coding
+        self._has_ended = False
+        self._decompressor: zlib._Decompress | None = None
+
+    @property
+    def is_within_frame(self) -> bool:
+        """Whether a member of gzip, or the data of deflate, has begun and has not ended."""
+        return self._decompressor is not None and not self._decompressor.eof
+
+    def decompress(self, data: bytes) -> Iterator[bytes]:
+        """Yield the content of the next part in pieces. Raises `zlib.error`."""
         may_have_output = False
         while (data or may_have_output) and not self._has_ended:
             if self._decompressor is not None and self._decompressor.eof and not self._begins_member(data):
@@ -84,16 +117,10 @@ class ContentDecoder:
             if self._decompressor is None or self._decompressor.eof:
                 self._decompressor = zlib.decompressobj(self._window_bits(data[0]))
             decompressor = self._decompressor
-            try:
-                piece = decompressor.decompress(data, _PIECE_BYTES)
-            except zlib.error as error:
-                raise DecodingError(str(error)) from error
+            piece = decompressor.decompress(data, _PIECE_BYTES)
             data = decompressor.unused_data if decompressor.eof else decompressor.unconsumed_tail
             may_have_output = len(piece) == _PIECE_BYTES and not decompressor.eof
-            self._budget.spend(len(piece))
             yield piece
-        if is_last and self._decompressor is not None and not self._decompressor.eof:
-            raise DecodingError("the compressed body is incomplete")
 
     def _begins_member(self, data: bytes) -> bool:
         """Return whether the data continues a gzip body, which may consist of several members."""

@@ -15,10 +15,10 @@ from msgspec.structs import replace
 
 from raftchaos.proxy.commands import CloseMode
 from raftchaos.proxy.wire.content_coding import (
-    DECODABLE_CODINGS,
     ContentDecoder,
     DecodingBudget,
     DecodingError,
+    decodable_codings,
     parse_codings,
     restrict_accept_encoding,
 )
@@ -126,7 +126,7 @@ def can_decode(request: RequestHead, response: ResponseHead | None) -> bool:
     if not codings:
         return True
     is_fragment = response is not None and response.status == _PARTIAL_CONTENT
-    return len(codings) == 1 and codings[0] in _decodable_codings(request) and not is_fragment
+    return len(codings) == 1 and codings[0] in _codings_of_exchange(request) and not is_fragment
 
 
 def accepting_decodable_codings(request: RequestHead) -> RequestHead:
@@ -134,16 +134,16 @@ def accepting_decodable_codings(request: RequestHead) -> RequestHead:
     if not request.well_formed or not isinstance(request.fields, bytes):
         return request
     head = MutableHead(request.fields)
-    value = restrict_accept_encoding(head.values(b"Accept-Encoding"), _decodable_codings(request))
+    value = restrict_accept_encoding(head.values(b"Accept-Encoding"), _codings_of_exchange(request))
     if value is None:
         return request
     head.set(b"Accept-Encoding", value)
     return replace(request, fields=head.encode())
 
 
-def _decodable_codings(request: RequestHead) -> frozenset[bytes]:
+def _codings_of_exchange(request: RequestHead) -> frozenset[bytes]:
     """Return the codings that can be decoded in an exchange. There are none in HTTP/1.0, which has no chunks."""
-    return frozenset() if request.version == "1.0" else DECODABLE_CODINGS
+    return frozenset() if request.version == "1.0" else decodable_codings()
 
 
 class Edit:

@@ -2,9 +2,14 @@
 
 import struct
 import zlib
+from compression import zstd
 from typing import Any
 
 import bson
+
+SNAPPY = 1
+ZLIB = 2
+ZSTD = 3
 
 
 def frame(opcode: int, payload: bytes, message_id: int = 1, response_to: int = 0) -> bytes:
@@ -21,11 +26,12 @@ def reply(body: dict[str, Any], flags: int = 0, message_id: int = 7, response_to
     return message(body, flags, message_id, response_to)
 
 
-def compressed(original: bytes, compressor: int = 2) -> bytes:
-    """Return an OP_COMPRESSED with the content of an OP_MSG. The default compressor is zlib."""
+def compressed(original: bytes, compressor: int = ZLIB) -> bytes:
+    """Return an OP_COMPRESSED with the content of an OP_MSG. That of snappy has only the right header."""
     _, message_id, response_to, opcode = struct.unpack_from("<iiii", original)
     header = struct.pack("<iiB", opcode, len(original) - 16, compressor)
-    return frame(2012, header + zlib.compress(original[16:]), message_id, response_to)
+    compress = zstd.compress if compressor == ZSTD else zlib.compress
+    return frame(2012, header + compress(original[16:]), message_id, response_to)
 
 
 def bodies(stream: bytes) -> list[dict[str, Any]]:

@@ -171,6 +171,25 @@ def test_drivers_report_an_injected_error_like_the_real_one(
         assert injected == real, parameters
 
 
+def test_a_client_that_compresses_with_zstd_gets_the_fault(replica_set: ReplicaSet, proxy: Proxy) -> None:
+    def decompressed_bytes() -> int:
+        compression = replica_set.admin.command("serverStatus")["network"]["compression"]
+        return int(compression["zstd"]["decompressor"]["bytesOut"])
+
+    large_order = {"scan": os.urandom(200_000).hex()}  # It takes several blocks.
+    bytes_before = decompressed_bytes()
+    client: pymongo.MongoClient[Any]
+    with pymongo.MongoClient(direct_url(proxy.address, "&compressors=zstd&retryWrites=false")) as client:
+        orders = client.shop.large_orders
+        order_id = orders.insert_one(large_order).inserted_id
+        assert decompressed_bytes() - bytes_before > len(large_order["scan"])
+        with proxy.mongodb_error(error="not_primary"):
+            assert orders.find_one(order_id) == large_order
+            with pytest.raises(NotPrimaryError):
+                orders.insert_one({"scan": large_order["scan"]})
+    assert replica_set.client.shop.large_orders.count_documents({}) == 1
+
+
 def test_a_read_that_needs_a_primary_gets_the_real_reply(replica_set: ReplicaSet, proxy: Proxy) -> None:
     def refusal(cause: AbstractContextManager[Any]) -> dict[str, Any]:
         client: pymongo.MongoClient[Any]

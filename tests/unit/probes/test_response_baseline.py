@@ -3,6 +3,7 @@
 import gzip
 import json
 from collections.abc import Sequence
+from compression import zstd
 from functools import reduce
 
 import pytest
@@ -24,7 +25,7 @@ from raftchaos.measurements.probe_failures import (
 )
 from raftchaos.probes.access.interface import ProbeUnavailableError
 from raftchaos.probes.catalog.http_requests import BodyExpected, ResponseExpected
-from raftchaos.probes.http.response import HttpResponse, read_response
+from raftchaos.probes.http.response import HttpResponse, decode_response, read_response
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.http.response_shape import shape_of
 from raftchaos.probes.results import response_shapes
@@ -238,6 +239,21 @@ async def test_a_compressed_body_that_ends_early_is_a_failure(length: int, failu
         session.get(server.make_url("/")) as response,
     ):
         assert compare([data(numbers)], await read_response(response)) == failure
+
+
+def test_a_body_in_zstd_is_decoded_up_to_the_limit() -> None:
+    def decode(body: bytes, is_complete: bool = True) -> tuple[str, bool, bool]:
+        response = decode_response(200, CIMultiDict({"Content-Encoding": "zstd"}), body, is_complete)
+        return response.text, response.is_complete, response.is_compression_unfinished
+
+    frames = zstd.compress(b"one ") + zstd.compress(b"two", options={zstd.CompressionParameter.checksum_flag: True})
+    longest = "x" * limits.MAX_PROBE_BODY_BYTES
+    assert decode(frames) == ("one two", True, False)
+    assert decode(frames, is_complete=False) == ("one two", False, False)
+    assert decode(frames[:-1]) == ("one two", True, True)
+    assert decode(zstd.compress(longest.encode())) == (longest, True, False)
+    assert decode(zstd.compress(longest.encode() + b"x")) == (longest, False, False)
+    assert decode(b"not compressed") == ("not compressed", True, False)
 
 
 def test_a_shape_holds_no_secrets() -> None:

@@ -3,12 +3,15 @@
 import gzip
 import json
 import zlib
+from collections.abc import Callable
+from compression import zstd
 from typing import Any
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from raftchaos.common import zstandard
 from raftchaos.proxy.catalog.http_abort import HttpAbortParameters
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.faults.latency import MAX_DELAYED_EVENTS
@@ -20,6 +23,7 @@ from tests.support.proxy.process_driver import request
 
 EVENTS = [b"data: %d\n\n" % number for number in range(9)]
 GZIP = "Content-Encoding: gzip"
+ZSTD = "Content-Encoding: zstd"
 EVENT_STREAM = "Content-Type: text/event-stream"
 
 
@@ -37,6 +41,8 @@ COMPRESSED_RESPONSES = {
     "trailing bytes": response(gzip.compress(BODY) + b"\n\x1f\0", GZIP),
     "deflate with trailing bytes": response(zlib.compress(BODY) + b"\x1f", "Content-Encoding: deflate"),
     "deflate": response(zlib.compress(BODY), "Content-Encoding: deflate"),
+    "zstd": response(zstd.compress(BODY), ZSTD),
+    "two frames": chunked_response(zstd.compress(BODY[:9]) + zstd.compress(BODY[9:]), ZSTD),
     "raw deflate": response(zlib.compress(BODY, wbits=-zlib.MAX_WBITS), "Content-Encoding: deflate"),
 }
 
@@ -104,7 +110,7 @@ def test_each_event_of_a_compressed_stream_is_late(parameters: dict[str, Any]) -
 @pytest.mark.parametrize(
     ("fault_type", "parameters", "offered", "forwarded"),
     [
-        ("http_modify", {"keepBytes": 1}, "br, gzip;q=0.5, zstd, deflate", "gzip;q=0.5, deflate"),
+        ("http_modify", {"keepBytes": 1}, "br, gzip;q=0.5, zstd, deflate", "gzip;q=0.5, zstd, deflate"),
         ("http_abort", {"afterEvents": 1, "ending": "stall"}, "*", "identity"),
         ("latency", {"latencyMs": 1, "everyEvent": True}, "br", "identity"),
         ("http_modify", {"keepBytes": 1}, "gzip,deflate", "gzip,deflate"),
@@ -137,11 +143,24 @@ def test_a_body_that_cannot_be_decoded_passes_as_a_miss(sent: bytes, reply: byte
     assert truncation.effect.report() == {"affected": 0, MissCause.CONTENT_CODING: 1}
 
 
-def test_an_invalid_or_excessive_body_resets_the_connection_as_a_miss() -> None:
-    for body in (BODY, gzip.compress(BODY)[:-9], gzip.compress(bytes(MAX_DECODED_BYTES + 1))):
+def test_a_python_without_zstd_neither_offers_nor_decodes_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(zstandard, "is_available", lambda: False)
+    truncation = fault("http_modify", keepBytes=5)
+    driver = EngineDriver([truncation])
+    reply = COMPRESSED_RESPONSES["zstd"]
+    assert exchange(driver, request("GET", "/", **{"Accept-Encoding": "zstd, gzip"}), reply) == reply
+    assert driver.sent[UPSTREAM] == request("GET", "/", **{"Accept-Encoding": "gzip"})
+    assert truncation.effect.report() == {"affected": 0, MissCause.CONTENT_CODING: 1}
+
+
+@pytest.mark.parametrize(("compress", "header"), [(gzip.compress, GZIP), (zstd.compress, ZSTD)])
+def test_an_invalid_or_excessive_body_resets_the_connection_as_a_miss(
+    compress: Callable[[bytes], bytes], header: str
+) -> None:
+    for body in (BODY, compress(BODY)[:-9], compress(bytes(MAX_DECODED_BYTES + 1))):
         truncation = fault("http_modify", keepBytes=2 * MAX_DECODED_BYTES)
         driver = EngineDriver([truncation])
-        assert not exchange(driver, reply=response(body, GZIP)).partition(b"\r\n\r\n")[2]
+        assert not exchange(driver, reply=response(body, header)).partition(b"\r\n\r\n")[2]
         assert driver.over is Reset
         assert truncation.effect.report() == {"affected": 0, MissCause.CONTENT_CODING: 1}
 

@@ -1,17 +1,19 @@
 """Tests of the MongoDB filter, the address rewriter and the fault `mongodb_error`, without sockets."""
 
+import random
 import subprocess
 import sys
 
 import pytest
 
-from raftchaos.common import limits
+from raftchaos.common import limits, zstandard
 from raftchaos.proxy.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.address_rewrite import MongoDbAddressRewriter
 from raftchaos.proxy.results.coverage import MissCause
 from raftchaos.proxy.runtime.announcements import bypasses_proxies
 from raftchaos.proxy.spec.proxy_spec import ProxySpec
-from tests.support.protocols.mongodb_wire import bodies, compressed, message, reply
+from tests.support.protocols.mongodb_wire import SNAPPY, ZLIB, ZSTD, bodies, compressed, message, reply
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.mongodb_dialogs import INSERT, PRIMARY, STREAM_REQUEST, VERSION, connect
 
@@ -56,18 +58,42 @@ def test_the_end_of_a_polled_stream_reaches_the_client() -> None:
     assert monitor.shut[DOWNSTREAM]
 
 
-def test_a_refusal_aborts_its_transaction_on_the_server() -> None:
+@pytest.mark.parametrize("compressor", [ZLIB, ZSTD])
+def test_a_refusal_aborts_its_transaction_on_the_server(compressor: int) -> None:
     driver = connect(fault("mongodb_error", call={}))
-    driver.client(compressed(message({**INSERT, "autocommit": False})))
-    driver.service(compressed(reply({"ok": 1.0})))
+    driver.client(compressed(message({**INSERT, "autocommit": False}), compressor))
+    driver.service(compressed(reply({"ok": 1.0}), compressor))
     assert bodies(driver.sent[UPSTREAM])[0].items() >= {"abortTransaction": 1, "txnNumber": 1}.items()
     assert bodies(driver.sent[DOWNSTREAM])[0]["errorLabels"] == ["TransientTransactionError"]
+
+
+@pytest.mark.parametrize("compressor", [ZLIB, ZSTD])
+def test_the_flags_of_a_large_compressed_message_are_read_from_its_first_fragment(compressor: int) -> None:
+    hardly_compressible = bytes(random.Random(0).choices(range(128), k=500_000))
+    request = compressed(message({**INSERT, "comment": hardly_compressible}, flags=codec.MORE_TO_COME), compressor)
+    splitter = codec.MessageSplitter(lambda: codec.INSPECTED_BYTES)
+    parts = [request[start : start + 1000] for start in range(0, len(request), 1000)]
+    fragments = [fragment for part in parts for fragment, _ in splitter.feed(part)]
+    parsed = codec.parse_message(fragments[0], codec.INSPECTED_BYTES)
+    assert (parsed.flags, parsed.is_complete) == (codec.MORE_TO_COME, False)
+    assert 0 < len(parsed.body) <= codec.INSPECTED_BYTES
+    assert len(fragments) > 1
+
+
+def test_a_python_without_zstd_relays_and_reports_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(zstandard, "is_available", lambda: False)
+    request = compressed(message(INSERT), ZSTD)
+    refusal = fault("mongodb_error")
+    driver = connect(refusal)
+    driver.client(request)
+    assert driver.sent[UPSTREAM] == request
+    assert refusal.effect.report() == {"affected": 0, MissCause.COMPRESSION: 1}
 
 
 @pytest.mark.parametrize("cause", [MissCause.COMPRESSION, MissCause.MONGODB_MESSAGE])
 def test_what_cannot_be_parsed_is_relayed_and_reported(cause: MissCause) -> None:
     if cause is MissCause.COMPRESSION:
-        request = compressed(message(INSERT), compressor=3)
+        request = compressed(message(INSERT), compressor=SNAPPY)
     else:
         request = message({**INSERT, "comment": "x" * 2 * limits.MAX_REWRITE_BYTES})
     refusal = fault("mongodb_error")

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 lazy import bson
 
+from raftchaos.common import zstandard
 from raftchaos.proxy.protocols.request_response import ProtocolError
 from raftchaos.proxy.results.coverage import MissCause
 
@@ -43,6 +44,9 @@ _MAX_MESSAGE_BYTES: Final = 64 * 1024 * 1024  # Servers accept 48 MB.
 _COMPRESSION_HEADER: Final = struct.Struct("<iiB")  # The original opcode, the original size, and the compressor.
 _NO_COMPRESSOR: Final = 0
 _ZLIB_COMPRESSOR: Final = 2
+_ZSTD_COMPRESSOR: Final = 3
+_MIN_COMPRESSED_FRAGMENT_BYTES: Final = HEADER.size + _COMPRESSION_HEADER.size + zstandard.MAX_FIRST_BLOCK_BYTES
+"""With less of a message in zstd, even its flags may be unreadable, and they tell whether a reply will follow."""
 _REPLY_PREFIX: Final = struct.Struct("<iqii")  # Flags, cursor ID, first position, and number of documents.
 _QUERY_LIMITS_BYTES: Final = 8  # The numbers of documents to skip and to return.
 _QUERY_WRAPPER: Final = b"\x03$query\0"
@@ -55,7 +59,7 @@ log = logging.getLogger("raftchaos.proxy")
 
 
 class MessageSplitter:
-    """Splits a stream into fragments. It buffers no more of a message than `bytes_needed` asks for."""
+    """Splits a stream into fragments. It buffers no more of a message than it takes to read `bytes_needed` bytes."""
 
     __slots__ = ("_bytes_needed", "buffer", "remaining_bytes")
 
@@ -82,10 +86,13 @@ class MessageSplitter:
             if is_first:
                 if available < HEADER.size:
                     break
-                size = _int32(data, position)
+                size, _, _, opcode = HEADER.unpack_from(data, position)
                 if not HEADER.size < size <= _MAX_MESSAGE_BYTES:
                     raise ProtocolError
-                if available < min(size, self._bytes_needed()):
+                bytes_needed = self._bytes_needed()
+                if opcode == OP_COMPRESSED:
+                    bytes_needed = max(bytes_needed, _MIN_COMPRESSED_FRAGMENT_BYTES)
+                if available < min(size, bytes_needed):
                     break
                 self.remaining_bytes = size
             fragment = data[position : position + self.remaining_bytes]
@@ -143,9 +150,11 @@ def _decompress(payload: bytes, max_bytes: int) -> tuple[int, int, bytes]:
         content = payload[_COMPRESSION_HEADER.size :]
         if compressor == _ZLIB_COMPRESSOR:
             content = zlib.decompressobj().decompress(content, max_bytes)
+        elif compressor == _ZSTD_COMPRESSOR and zstandard.is_available():
+            content = zstandard.ZstandardStream().decompress_start(content, max_bytes)
         elif compressor != _NO_COMPRESSOR:
             raise ProtocolError(MissCause.COMPRESSION)
-    except (struct.error, zlib.error) as error:
+    except (struct.error, zlib.error, zstandard.ZstandardError) as error:
         raise ProtocolError from error
     return opcode, size, content
 
