@@ -23,7 +23,7 @@ lazy from raftchaos.experiments.files.loading import find_weak_probes, load_user
 lazy from raftchaos.experiments.validation.document import top_level_experiments
 lazy from raftchaos.experiments.validation.loader import Document
 lazy from raftchaos.node.config import read_config
-lazy from raftchaos.onboarding.suite_document import folder_suite
+lazy from raftchaos.suites.planning.suite_document import folder_suite
 
 _SKIP_REASONS = {
     SkipReason.OTHER_DOCUMENT: "which has neither the apiVersion nor the kind of a raftchaos document",

@@ -8,7 +8,7 @@ from raftchaos.cli.views.output import add_peer_option, sanitize
 from raftchaos.common.errors import UsageError
 from raftchaos.reports.formats import format_for_path
 lazy from raftchaos.client.messages.suites import SuiteRunView
-lazy from raftchaos.dependency_table.formats import render_suite_run
+lazy from raftchaos.suites.report.formats import render_suite_run
 lazy from raftchaos.verdicts.report import render_reports
 lazy from raftchaos.verdicts.report.junit import MissingReport
 lazy from raftchaos.verdicts.results.report import TaskReport

@@ -71,13 +71,14 @@ lazy from raftchaos.onboarding.experiments import (
     parse_status,
     starter_experiment,
 )
-lazy from raftchaos.onboarding.planning import ServiceOptions
-lazy from raftchaos.onboarding.project_files import check_application_owner, check_overwrite, project_files, write_files
+lazy from raftchaos.onboarding.project_files import check_overwrite, project_files, write_files
 lazy from raftchaos.onboarding.service import Service, check_readiness, parse_service_location
 lazy from raftchaos.peer.local.plan import PlannedPeer, plan_peer
 lazy from raftchaos.probes.spec.resolved import ResolvedProbe
 lazy from raftchaos.scan.inputs.declared_requests import application_requests, with_unique_names
 lazy from raftchaos.scan.results.scan_result import ReportWithResult
+lazy from raftchaos.suites.planning.experiment_files import check_application_owner
+lazy from raftchaos.suites.planning.planner import ServiceOptions
 
 _CONFIG_FILE_NAME: Final = "peer.yaml"
 _MAX_OUTAGE_SECONDS: Final = 3600

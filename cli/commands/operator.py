@@ -16,11 +16,11 @@ lazy from raftchaos.common.schema.names import SYSTEM_NAMESPACES
 lazy from raftchaos.common.system.clock import SystemClock
 lazy from raftchaos.common.system.logs import set_up
 lazy from raftchaos.experiments.validation.loader import parse_suite
-lazy from raftchaos.onboarding.suite_document import folder_suite
 lazy from raftchaos.operator.crds import as_yaml, build_crds
 lazy from raftchaos.operator.main import OperatorSettings, run_operator
 lazy from raftchaos.operator.peer_login import ServiceAccountLogin
 lazy from raftchaos.operator.policy import OperatorPolicy
+lazy from raftchaos.suites.planning.suite_document import folder_suite
 
 
 @click.group("operator", cls=CommandGroup)

@@ -32,16 +32,16 @@ lazy from raftchaos.cli.views.suite import plan_parts, submission_parts
 lazy from raftchaos.cli.views.task import task_exit_code, task_parts
 lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.client.messages.schedules import ScheduleView
-lazy from raftchaos.dependency_table.estimate import estimate_seconds
-lazy from raftchaos.dependency_table.history_text import history_notes
-lazy from raftchaos.dependency_table.single_cell import single_cell
-lazy from raftchaos.dependency_table.suite_outcome import cell_exit_code
-lazy from raftchaos.dependency_table.text import cell_subject, remarks
+lazy from raftchaos.experiments.cells import CellFinding, MatrixCell
 lazy from raftchaos.experiments.files.submission import cell_positions, scenarios_of, with_repaired
-lazy from raftchaos.experiments.table_cells import CellFinding, TableCell
 lazy from raftchaos.experiments.validation.cell import acceptance_in
 lazy from raftchaos.experiments.validation.loader import Document, parse_suite
 lazy from raftchaos.probes.catalog import service
+lazy from raftchaos.suites.planning.estimate import estimate_seconds
+lazy from raftchaos.suites.report.history_text import history_notes
+lazy from raftchaos.suites.report.matrix_text import cell_subject, remarks
+lazy from raftchaos.suites.report.single_cell import single_cell
+lazy from raftchaos.suites.runs.outcome import cell_exit_code
 lazy from raftchaos.verdicts.report.junit import MissingReport
 lazy from raftchaos.verdicts.results.report import TaskReport
 lazy from raftchaos.verdicts.results.tasks import PreviewResponse, TaskView
@@ -265,7 +265,7 @@ def _print_corrections(corrections: Sequence[str]) -> None:
 def _conclude_cell(peers: str, experiment: Document, task: TaskView, task_code: int) -> int:
     """Say whether a single cell has changed, is accepted or does not apply, and return its exit code."""
 
-    async def fetch_cell(client: Client) -> TableCell | None:
+    async def fetch_cell(client: Client) -> MatrixCell | None:
         report = await client.report(task.id, anomalies=False, moved_metrics=False)
         return single_cell(report, acceptance_in(experiment.data["metadata"]["annotations"]), await client.matrix())
 

@@ -32,8 +32,8 @@ lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.client.messages.reverts import RevertConfirmation
 lazy from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView, SuiteView
 lazy from raftchaos.common.errors import RaftchaosError
-lazy from raftchaos.dependency_table.estimate import estimate_seconds
 lazy from raftchaos.experiments.validation.loader import parse_suite
+lazy from raftchaos.suites.planning.estimate import estimate_seconds
 
 SUITE_ARGUMENT = click.argument("name", shell_complete=complete_suite)
 RUN_ARGUMENT = click.argument("name", metavar="NAME|RUN", shell_complete=complete_suite_run)

@@ -1,1 +1,4 @@
-"""The options, questions and notes of `raftchaos init`. `raftchaos.onboarding` decides what it writes."""
+"""The options, questions and notes of `raftchaos init`.
+
+`raftchaos.suites.planning` decides what it writes for running services, and `raftchaos.onboarding` for any other.
+"""

@@ -27,28 +27,28 @@ from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
 from raftchaos.common.system.files import read_text
 from raftchaos.experiments.suites import SystemPart
 from raftchaos.faults.spec.traffic_access import Consent
-from raftchaos.onboarding.all_services import Omission, SystemPlan, plan_all_services
 from raftchaos.onboarding.application import ApplicationDraft, application_text
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
-from raftchaos.onboarding.instances import with_instance_parameters
-from raftchaos.onboarding.known_parts import (
-    KNOWN_SERVICES_FILE_NAME,
-    Decision,
-    describe_part,
-    remember_parts,
-)
-from raftchaos.onboarding.planning import ServiceOptions
-from raftchaos.onboarding.project_files import (
+from raftchaos.suites.planning.all_services import Omission, SystemPlan, plan_all_services
+from raftchaos.suites.planning.experiment_files import (
     add_experiments,
     check_application_owner,
     tested_dependencies,
     write_experiments,
 )
-from raftchaos.onboarding.saved_options import SavedOptions, save_options
-from raftchaos.onboarding.service_experiments import PlannedExperiment
-from raftchaos.onboarding.service_folders import project_folder, read_earlier_services, services_with_folders
-from raftchaos.onboarding.service_plan import ServicePlan
-from raftchaos.onboarding.suite_document import SUITE_FILE_NAME, write_suite_file
+from raftchaos.suites.planning.instances import with_instance_parameters
+from raftchaos.suites.planning.known_parts import (
+    KNOWN_SERVICES_FILE_NAME,
+    Decision,
+    describe_part,
+    remember_parts,
+)
+from raftchaos.suites.planning.planner import ServiceOptions
+from raftchaos.suites.planning.saved_options import SavedOptions, save_options
+from raftchaos.suites.planning.service_experiments import PlannedExperiment
+from raftchaos.suites.planning.service_folders import project_folder, read_earlier_services, services_with_folders
+from raftchaos.suites.planning.service_plan import ServicePlan
+from raftchaos.suites.planning.suite_document import SUITE_FILE_NAME, write_suite_file
 
 _OMISSION_TEXTS: Final = {
     Omission.OWN: "Left out raftchaos itself",

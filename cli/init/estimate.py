@@ -4,10 +4,10 @@ import math
 from pathlib import Path
 
 from raftchaos.common.errors import InvalidDocument, UsageError
-from raftchaos.dependency_table.estimate import estimate_seconds
 from raftchaos.experiments.files.folder import read_folder
 from raftchaos.experiments.files.loading import load_user_files
 from raftchaos.experiments.validation.loader import resolve
+from raftchaos.suites.planning.estimate import estimate_seconds
 
 
 def estimate_folder(folder: Path) -> float | None:

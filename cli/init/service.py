@@ -22,29 +22,25 @@ from raftchaos.cli.views.output import escape, print_note, show, table
 from raftchaos.common.errors import Refused, UsageError
 from raftchaos.common.schema.names import sanitize_name
 from raftchaos.common.text import format_names
-from raftchaos.dependency_table.text import EVENT_LABELS
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.node.config import default_data_dir
 from raftchaos.onboarding.application import ApplicationDraft, application_text, draft_application, while_reading
-from raftchaos.onboarding.audit_load import audit_load
 from raftchaos.onboarding.credentials import write_secrets
-from raftchaos.onboarding.dry_runs import try_experiments
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria
 from raftchaos.onboarding.http_request import Json
-from raftchaos.onboarding.instances import with_instance_parameters
-from raftchaos.onboarding.left_out_events import LeftOut, left_out_events
-from raftchaos.onboarding.planning import WATCH_HINT, ServiceOptions, find_service, plan_service
-from raftchaos.onboarding.project_files import (
-    check_application_owner,
-    check_overwrite,
-    signed_files,
-    write_experiments,
-)
-from raftchaos.onboarding.saved_options import SavedOptions, save_options
-from raftchaos.onboarding.service_experiments import PlannedExperiment, can_cut_off_instance, with_restart_opt_in
-from raftchaos.onboarding.service_plan import READ_ONLY_FAULTS, ServicePlan
+from raftchaos.onboarding.project_files import check_overwrite
 from raftchaos.reports.fixes import AUDIT_EXAMPLE
+from raftchaos.suites.planning.audit_load import audit_load
+from raftchaos.suites.planning.dry_runs import try_experiments
+from raftchaos.suites.planning.experiment_files import check_application_owner, signed_files, write_experiments
+from raftchaos.suites.planning.instances import with_instance_parameters
+from raftchaos.suites.planning.left_out_events import LeftOut, left_out_events
+from raftchaos.suites.planning.planner import WATCH_HINT, ServiceOptions, find_service, plan_service
+from raftchaos.suites.planning.saved_options import SavedOptions, save_options
+from raftchaos.suites.planning.service_experiments import PlannedExperiment, can_cut_off_instance, with_restart_opt_in
+from raftchaos.suites.planning.service_plan import READ_ONLY_FAULTS, ServicePlan
+from raftchaos.suites.report.matrix_text import EVENT_LABELS
 
 
 def init_service(

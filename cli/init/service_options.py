@@ -15,12 +15,12 @@ from raftchaos.cli.init.service import draft_healthy_application, parse_audit
 from raftchaos.common.errors import Conflict, UsageError
 from raftchaos.common.schema.errors import spelling_hint
 from raftchaos.faults.results.service_map import MappedService, ServiceMap
-from raftchaos.onboarding.all_services import EarlierService
 from raftchaos.onboarding.application import ApplicationDraft, read_application_spec
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria
-from raftchaos.onboarding.known_parts import folder_name
-from raftchaos.onboarding.planning import find_service
-from raftchaos.onboarding.service_experiments import find_dependencies
+from raftchaos.suites.planning.all_services import EarlierService
+from raftchaos.suites.planning.known_parts import folder_name
+from raftchaos.suites.planning.planner import find_service
+from raftchaos.suites.planning.service_experiments import find_dependencies
 
 _PREFIXED: Final = re.compile(r"([^\s=:/?][^\s=:?]*)=(.+)", re.DOTALL)
 """A value with its service. No URL, path or request begins like that."""

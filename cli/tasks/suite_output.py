@@ -11,12 +11,12 @@ lazy from rich.console import RenderableType
 from raftchaos.cli.report_files import write_suite_report
 from raftchaos.cli.tasks.runner import verdicts_table
 from raftchaos.cli.tasks.task_reports import failure_cause_parts, fetch_moved_metrics
+from raftchaos.cli.views.matrix import suite_run_parts
 from raftchaos.cli.views.output import OutputClosedError, escape, print_note, show
 from raftchaos.cli.views.reverts import unconfirmed_parts
 from raftchaos.cli.views.suite import run_heading
-from raftchaos.cli.views.table import suite_run_parts
 from raftchaos.common.errors import RaftchaosError
-from raftchaos.dependency_table.summary_text import describe_other
+from raftchaos.suites.report.summary_text import describe_other
 lazy from raftchaos.cli.tasks.suite_watcher import SuiteResults
 lazy from raftchaos.verdicts.results.tasks import TaskView
 

@@ -8,9 +8,9 @@ from raftchaos.cli.views.output import colorize, escape, format_duration, format
 from raftchaos.reports.text import count_of
 lazy from raftchaos.cli.views.output import TableContent
 lazy from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView, SuiteView
-lazy from raftchaos.dependency_table.cells import position_of
-lazy from raftchaos.dependency_table.text import event_label
 lazy from raftchaos.experiments.suites import ResolvedSuite
+lazy from raftchaos.suites.judging.judge import position_of
+lazy from raftchaos.suites.report.matrix_text import event_label
 
 
 def describe_overlap(task: str) -> str:

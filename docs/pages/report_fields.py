@@ -8,21 +8,21 @@ from msgspec import Struct
 from docs.pages.docstrings import docstring_summary, name_table_section, type_sections
 from raftchaos.analytics.results.moved import ReturnState
 from raftchaos.client.messages.suite_summary import ChangeKind, SuiteSummary
-from raftchaos.experiments.probe_summaries import RequestCounts
-from raftchaos.experiments.table_cells import (
+from raftchaos.experiments.cells import (
     CellFinding,
     CellOutcome,
     CellPosition,
     CellStatus,
     FaultKind,
     Harm,
+    MatrixCell,
     PastResult,
-    TableCell,
 )
+from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.verdicts.results.diagnosis import Diagnosis
 
 _SECTIONS: Final[dict[str, type[Struct | StrEnum]]] = {
-    "matrix": TableCell,
+    "matrix": MatrixCell,
     "matrix: position": CellPosition,
     "matrix: position.fault": FaultKind,
     "matrix: outcome": CellOutcome,

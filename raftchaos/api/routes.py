@@ -23,6 +23,7 @@ from raftchaos.api.handlers import (
     console,
     discovery,
     documents,
+    matrix,
     mutations,
     objectives,
     queries,
@@ -32,7 +33,6 @@ from raftchaos.api.handlers import (
     suite_proposal,
     suite_reports,
     suites,
-    table,
     temporary_proxies,
 )
 from raftchaos.api.route_spec import Route, RouteHandler
@@ -44,9 +44,9 @@ from raftchaos.client.messages import schedules as schedule_types
 from raftchaos.client.messages import suites as suite_types
 from raftchaos.client.messages.audit import AuditTrail
 from raftchaos.client.messages.autopilot import AutopilotBody, AutopilotView, RejoinBody, RejoinResponse
+from raftchaos.client.messages.matrix import Matrix
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
 from raftchaos.client.messages.suite_proposal import SuiteProposal, SuiteProposalBody
-from raftchaos.client.messages.table import Matrix
 from raftchaos.client.messages.temporary_proxies import OwnedProxies, TemporaryProxyBody, UpstreamBody
 from raftchaos.common import limits
 from raftchaos.common.identity.roles import Role
@@ -273,7 +273,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api(
         "POST", "/discovery/suite", Role.OPERATOR, suite_proposal.propose_suite, SuiteProposal, body=SuiteProposalBody
     ),
-    _api("GET", "/matrix", Role.VIEWER, table.table, Matrix, query=_CONSISTENCY_QUERY),
+    _api("GET", "/matrix", Role.VIEWER, matrix.matrix, Matrix, query=_CONSISTENCY_QUERY),
     _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media_type="text/event-stream"),
     _api("GET", "/audit", Role.ADMIN, queries.audit, AuditTrail, query=_AUDIT_QUERY),
     _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltResponse, body=cluster.HaltBody),

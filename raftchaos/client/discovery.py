@@ -4,7 +4,7 @@ from typing import Final
 
 from raftchaos.client.base import OWN_STATUS_QUERY, ClientBase
 from raftchaos.client.messages.cluster import ClusterStatus
-from raftchaos.client.messages.table import Matrix
+from raftchaos.client.messages.matrix import Matrix
 from raftchaos.client.transport import PREFIX, ApiRequest
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, ServiceMap
 

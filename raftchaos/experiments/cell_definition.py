@@ -1,4 +1,4 @@
-"""The cell of the dependency table that an experiment tests, in the form in which the cluster stores it."""
+"""The cell of the result matrix that an experiment tests, in the form in which the cluster stores it."""
 
 from typing import Annotated, Final
 

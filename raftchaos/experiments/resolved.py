@@ -173,7 +173,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     service_nodes: Annotated[tuple[str, ...], Meta(max_length=MAX_NODES)] | None = None
     """The nodes that ran all `services` at submission, among which the targets are chosen. None if it names none."""
     cell: CellDefinition | None = None
-    """The cell of the dependency table that gets the result, if any."""
+    """The cell of the result matrix that gets the result, if any."""
     repaired_services: tuple[str, ...] = ()
     """The services that work as intended, by the word of the submitter, whatever earlier tasks have left broken."""
     secrets: Mapping[str, str | None] = field(default_factory=dict)

@@ -9,6 +9,6 @@ Every peer runs these components, and they act while it leads. The election itse
 - `suite_runner` starts the tasks of suite runs. `suite_support` compares a suite with the system, and plans restarts.
 - `target_lookup` completes an experiment of a schedule or a suite just before it starts.
 - `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
-- `cell_recorder` adds the results of finished tasks to the dependency table.
+- `cell_recorder` adds the results of finished tasks to the result matrix.
 - `reporting` delivers the notifications, and writes each peer's audit trail.
 """

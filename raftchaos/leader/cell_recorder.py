@@ -1,4 +1,4 @@
-"""Adds the result of each finished task to its cell of the dependency table, however the task was started.
+"""Adds the result of each finished task to its cell of the result matrix, however the task was started.
 
 The result is the cell that the task's report carries. The replicated state shows which cells await a result, so a new
 leader completes what the old one has left.
@@ -14,7 +14,7 @@ from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
 from raftchaos.cluster.state_machine.commands import RecordCellResult
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.table_cells import CellOutcome, TableCell
+from raftchaos.experiments.cells import CellOutcome, MatrixCell
 from raftchaos.node.context import PeerContext
 from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.wakeups import watch_state
@@ -66,7 +66,7 @@ class CellRecorder:
         result = CellResult(cell.task, summary.ended_ms, judged.verdict or summary.verdict, judged.outcome.value)
         return cell.history.after(result, is_conclusive=judged.is_conclusive)
 
-    async def reported_cell(self, summary: FinishedTask) -> TableCell | None:
+    async def reported_cell(self, summary: FinishedTask) -> MatrixCell | None:
         """Return the cell in the report of a finished task, or None if the report has none or is not available."""
         peer = self._peer
         now_ms = int(1000 * peer.clock.wall())

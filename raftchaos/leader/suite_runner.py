@@ -1,4 +1,4 @@
-"""Carries out suite runs: it applies the rules of `raftchaos.dependency_table`, and proposes what they decide.
+"""Carries out suite runs: it applies the rules of `raftchaos.suites.runs`, and proposes what they decide.
 
 All that a run has done is in the replicated state, so a new leader continues it. The runner itself remembers only how
 often it has found a node busy, and a new leader merely begins to count again.
@@ -18,16 +18,16 @@ from raftchaos.cluster.state.suite_runs import Attempt, Comparison, EntryResult,
 from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
 from raftchaos.cluster.state_machine import commands
 from raftchaos.common.errors import ApiServerFailed, NodeTooSlow, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
-from raftchaos.dependency_table import suite_results, suite_rules, suite_start
-from raftchaos.dependency_table.suite_outcome import run_outcome
+from raftchaos.experiments.cells import MatrixCell
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, ResolvedSuite, StopReason
-from raftchaos.experiments.table_cells import TableCell
 from raftchaos.leader.schedule_warnings import MAX_WAIT_SECONDS, ClusterWarnings, describe_obstacle, obstacle_for
 from raftchaos.leader.target_lookup import TargetResolver, look_up_targets
 from raftchaos.node.context import PeerContext
 from raftchaos.node.wakeups import wait_for_event, watch_state
+from raftchaos.suites.runs import entry_results, order, start
+from raftchaos.suites.runs.outcome import run_outcome
 
 _POLL_SECONDS: Final = 1.0
 """The interval at which a run is checked for what only time changes: its window, its lease and its pauses."""
@@ -53,7 +53,7 @@ class SuiteSupport:
     check_targets: Callable[[str, ResolvedOrchestration], Awaitable[object]]
     """Raises `Refused` if the target nodes cannot run an experiment as the task with the given ID."""
     ask_for_warnings: Callable[[], Awaitable[ClusterWarnings]]
-    reported_cell: Callable[[FinishedTask], Awaitable[TableCell | None]]
+    reported_cell: Callable[[FinishedTask], Awaitable[MatrixCell | None]]
     """Returns the cell in the report of a task, or None if that is not available."""
 
 
@@ -131,9 +131,9 @@ class SuiteRunner:
             return _stop(state, run, StopReason.OUT_OF_TIME) if is_overdue else None
         if run.stop_reason is not None:
             return _finish(state, run)
-        attempt = None if run.began_ms is None else suite_rules.next_attempt(run, now_ms)
+        attempt = None if run.began_ms is None else order.next_attempt(run, now_ms)
         if run.began_ms is not None and attempt is None:
-            is_complete = all(entry.attempts for entry in suite_rules.pending_entries(run))
+            is_complete = all(entry.attempts for entry in order.pending_entries(run))
             return _finish(state, run) if is_complete else _stop(state, run, StopReason.OUT_OF_TIME)
         if run.is_out_of_time(now_ms):
             return _stop(state, run, StopReason.OUT_OF_TIME)
@@ -152,14 +152,14 @@ class SuiteRunner:
         except Exception:  # The cells are worth running without it, and the exit code says what is missing.
             LOGGER.exception("could not compare the suite %s with the running system", run.name)
             comparison = None
-        resumed = suite_start.find_resumed_run(state, run) if run.options.resume else None
+        resumed = start.find_resumed_run(state, run) if run.options.resume else None
         return commands.BeginSuiteRun(
             term=state.term,
             id=run.id,
-            histories=suite_start.entry_histories(state, run, run.suite, self._support.estimate_seconds),
+            histories=start.entry_histories(state, run, run.suite, self._support.estimate_seconds),
             comparison=comparison,
             resumed_run=None if resumed is None else resumed.id,
-            kept=() if resumed is None else suite_start.kept_results(state, run, resumed),
+            kept=() if resumed is None else start.kept_results(state, run, resumed),
         )
 
     async def _start(self, state: ClusterState, run: SuiteRun, attempt: Attempt) -> commands.LeaderCommand | None:
@@ -169,9 +169,9 @@ class SuiteRunner:
         assert entry is not None
         task_id = attempt.task_id(run.id)
         pause = self._pause if self._pause is not None and self._pause.task == task_id else _Pause(task_id, 0, 0)
-        if self._now_ms() < max(pause.until_ms, suite_rules.earliest_start_ms(run, attempt)):
+        if self._now_ms() < max(pause.until_ms, order.earliest_start_ms(run, attempt)):
             return None
-        if suite_rules.overlapping_task(state, entry) is not None:
+        if order.overlapping_task(state, entry) is not None:
             return None
         stored = run.suite.experiment(attempt.experiment)
         try:
@@ -209,12 +209,12 @@ class SuiteRunner:
     async def _result(self, state: ClusterState, run: SuiteRun, task_id: str) -> EntryResult:
         assert run.current is not None
         if task_id not in state.finished_tasks:
-            return suite_results.forgotten_result(task_id, self._now_ms())
+            return entry_results.forgotten_result(task_id, self._now_ms())
         summary = decode_summary(state.finished_tasks[task_id])
         entry = run.entry(run.current.experiment)
         if run.current.is_restart or entry is None or entry.cell is None:
-            return suite_results.plain_result(summary)
-        return suite_results.judge_task(run, entry.cell, summary, await self._support.reported_cell(summary))
+            return entry_results.plain_result(summary)
+        return entry_results.judge_task(run, entry.cell, summary, await self._support.reported_cell(summary))
 
 
 def _in_run(experiment: ResolvedOrchestration, run: SuiteRun) -> ResolvedOrchestration:

@@ -11,13 +11,13 @@ from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.common.errors import Busy
 from raftchaos.common.records.record import pack
 from raftchaos.common.text import clip
-from raftchaos.dependency_table.suite_results import judged_cell
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, ServiceMap
-from raftchaos.onboarding.comparison import compare_suite
-from raftchaos.onboarding.service_restart import restart_experiment
+from raftchaos.suites.planning.comparison import compare_suite
+from raftchaos.suites.planning.service_restart import restart_experiment
+from raftchaos.suites.runs.entry_results import judged_cell
 
 _MAX_LIST_BYTES: Final = MAX_COMPARISON_BYTES // 2 - 64
 """The size of each of the two lists of a comparison, with room for its keys and its count."""

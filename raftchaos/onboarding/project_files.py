@@ -1,40 +1,15 @@
-"""The files that `raftchaos init` writes to a project's folder, and the rules by which it keeps the user's edits.
+"""Writes the files of `raftchaos init` to a project's folder, and keeps the user's edits."""
 
-The first line of an experiment for a running service, its *signature*, says that `init` has written it, and for which
-service.
-"""
-
-import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from raftchaos.common.errors import Conflict
-from raftchaos.common.schema.errors import Problems
-from raftchaos.common.schema.yaml_loader import read_yaml
-from raftchaos.common.schema.yaml_writer import as_yaml
-from raftchaos.common.system.generated_files import GeneratedFiles, KeptFile, backup_path
-from raftchaos.experiments.suites import SystemPart
-from raftchaos.experiments.table_cells import DEPENDENCY_ANNOTATION, SERVICE_ANNOTATION
-from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
-from raftchaos.onboarding.dependency_events import IDLE_LINK_EVENTS
-from raftchaos.onboarding.known_parts import folder_name, forget_parts
-from raftchaos.onboarding.service_experiments import PlannedExperiment
-
-_SIGNATURE_PREFIX: Final = "# Written by `raftchaos init --service "
-
+from raftchaos.common.system.generated_files import GeneratedFiles, KeptFile
 
 _ACCEPTANCE_LINE: Final = re.compile(r"^ {4}raftchaos\.io/accepted: [^#\n]*\n(?: {5,}[^#\s][^#\n]*\n)*", re.MULTILINE)
 """The annotation that accepts a failure, with its continuation lines. One with a comment does not match."""
-
-
-_EXPERIMENT_COMMENT: Final = """\
-# The `service` probe watches the instance with the fault: its responses, its processes and its work.
-# A probe with `during: [before, after]` may fail during the fault, but must recover.
-# The annotations give the experiment its place in the result matrix of `raftchaos run`.
-# To accept that it fails, add the annotation `raftchaos.io/accepted: YOUR REASON`.
-"""
 
 
 class WrittenFiles(NamedTuple):
@@ -45,74 +20,6 @@ class WrittenFiles(NamedTuple):
     """The files that the user has changed, and that were therefore not written."""
     backups: Mapping[Path, Path] = {}
     """The new path of each earlier experiment that was not written again."""
-
-
-def write_experiments(
-    folder: Path,
-    service: str,
-    experiments: Sequence[PlannedExperiment],
-    other_texts: Mapping[Path, str],
-    *,
-    force: bool,
-) -> WrittenFiles:
-    """Write a service's experiments and other files. A replaced file keeps its acceptance.
-
-    Raises:
-        Conflict: Files would be replaced without `force`.
-    """
-    earlier_files = signed_files(folder, service)
-    earlier_dependencies = tested_dependencies(folder, service)
-    if earlier_files:
-        experiments = _without_new_events_of_deleted_links(folder, service, experiments)
-    texts = dict(other_texts)
-    for experiment in experiments:
-        file = folder / "experiments" / experiment.file_name
-        texts[file] = _experiment_text(service, experiment, read_acceptance(file) if file in earlier_files else None)
-    check_overwrite(texts, force)
-    files = write_files(folder, texts, has_other_experiments=bool(earlier_files))
-    backups = {}
-    for file in sorted(set(earlier_files) - set(texts)):
-        # It may hold a consent that the user has withdrawn, or edits for a dependency that was idle this time.
-        backups[file] = set_aside(file)
-        project_files(folder).forget(file)
-    # A link whose files were set aside would otherwise look as if the user had deleted them.
-    lost_links = [SystemPart(service, name) for name in earlier_dependencies - tested_dependencies(folder, service)]
-    own_folder = folder.resolve()
-    forget_parts(own_folder.parent if own_folder.name == folder_name(service) else own_folder, lost_links)
-    return files._replace(backups=backups)
-
-
-def add_experiments(folder: Path, service: str, experiments: Sequence[PlannedExperiment]) -> WrittenFiles:
-    """Write further experiments of a service. No file that exists is changed, and none that was deleted comes back."""
-    generated = project_files(folder)
-    written = []
-    for experiment in _without_new_events_of_deleted_links(folder, service, experiments):
-        file = folder / "experiments" / experiment.file_name
-        if not file.exists() and generated.write(file, _experiment_text(service, experiment, None), may_restore=False):
-            written.append(file)
-    return WrittenFiles(written, generated.kept)
-
-
-def _without_new_events_of_deleted_links(
-    folder: Path, service: str, experiments: Sequence[PlannedExperiment]
-) -> list[PlannedExperiment]:
-    """Return the experiments without those that a link never had, if the user has deleted all that it did have.
-
-    Every link gets the `IDLE_LINK_EVENTS`, so their files tell such a link from one that `init` has set aside.
-    """
-    generated = project_files(folder)
-    deleted = [each for each in experiments if generated.is_deleted(folder / "experiments" / each.file_name)]
-    dependencies = {each.position.dependency for each in deleted if each.position.fault in IDLE_LINK_EVENTS}
-    excluded = dependencies - tested_dependencies(folder, service)
-    return [each for each in experiments if each in deleted or each.position.dependency not in excluded]
-
-
-def _experiment_text(service: str, experiment: PlannedExperiment, acceptance: str | None) -> str:
-    # The detour through JSON keeps YAML from writing anchors for shared values.
-    document = json.loads(json.dumps(experiment.document))
-    if acceptance:
-        document["metadata"]["annotations"][ACCEPTED_ANNOTATION] = acceptance
-    return signature(service, Path(experiment.file_name)) + _EXPERIMENT_COMMENT + as_yaml([document])
 
 
 def write_files(folder: Path, texts: Mapping[Path, str], *, has_other_experiments: bool = False) -> WrittenFiles:
@@ -141,76 +48,6 @@ def check_overwrite(files: Iterable[Path], force: bool) -> None:
         )
 
 
-def signature(service: str, file: Path) -> str:
-    """Return the first line of an experiment for a running service. It names the file, so a copy is the user's own."""
-    return f"{_service_prefix(service)} With --force, that replaces {file.name}.\n"
-
-
-def signed_files(folder: Path, service: str) -> list[Path]:
-    """Return the experiments in a project's folder that an earlier `init` has written for a running service."""
-    return [file for file, text in _read_experiments(folder).items() if text.startswith(signature(service, file))]
-
-
-def has_signed_files(folder: Path) -> bool:
-    """Return whether `init` has written experiments for any running service to a project's folder."""
-    return any(text.startswith(_SIGNATURE_PREFIX) for text in _read_experiments(folder).values())
-
-
-def read_acceptance(file: Path) -> str | None:
-    """Return the reason for which an experiment's file accepts a failure, or None if it has none or is unreadable."""
-    return _read_annotations(file).get(ACCEPTED_ANNOTATION)
-
-
-def tested_dependencies(folder: Path, service: str) -> frozenset[str]:
-    """Return the dependencies of a service for which a project's folder has an experiment, whoever has written it."""
-    return frozenset(
-        annotations[DEPENDENCY_ANNOTATION]
-        for annotations in map(_read_annotations, _read_experiments(folder))
-        if annotations.get(SERVICE_ANNOTATION) == service and DEPENDENCY_ANNOTATION in annotations
-    )
-
-
-def _read_annotations(file: Path) -> dict[str, str]:
-    documents = read_yaml(file.read_text(encoding="utf-8-sig", errors="replace"), str(file), Problems())
-    match documents[0].as_typed(lambda _: True) if documents else None:
-        case {"metadata": {"annotations": {**annotations}}}:
-            return {str(key): value for key, value in annotations.items() if isinstance(value, str)}
-    return {}
-
-
-def check_application_owner(application: Path, service: str | None) -> None:
-    """Raise `Conflict` if only another service's experiments use this file: they would judge the wrong requests.
-
-    Args:
-        application: The Application document that is about to be written.
-        service: The running service that it will describe, or None for a service that is scanned.
-    """
-    users = {file: text for file, text in _read_experiments(application.parent).items() if application.name in text}
-    if service is None:
-        is_own = not any(text.startswith(_SIGNATURE_PREFIX) for text in users.values())
-    else:
-        is_own = any(text.startswith(_service_prefix(service)) for text in users.values())
-    if users and not is_own:
-        raise Conflict(
-            f"{application} holds the requests of other experiments, such as {min(users)}",
-            hint="name another folder after `init`, or remove those experiments",
-        )
-
-
-def set_aside(file: Path) -> Path:
-    """Rename an experiment so that it no longer runs with its folder, and return its new path."""
-    return file.rename(backup_path(file))
-
-
 def project_files(folder: Path) -> GeneratedFiles:
     """Return the writer of a project's files. An acceptance is no edit, because `init` carries it over."""
     return GeneratedFiles(folder, normalize=lambda text: _ACCEPTANCE_LINE.sub("", text))
-
-
-def _service_prefix(service: str) -> str:
-    return f"{_SIGNATURE_PREFIX}{json.dumps(service)}`."
-
-
-def _read_experiments(folder: Path) -> dict[Path, str]:
-    files = sorted(folder.glob("experiments/*.yaml"))
-    return {file: file.read_text(encoding="utf-8", errors="replace") for file in files if file.is_file()}

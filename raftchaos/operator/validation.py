@@ -14,13 +14,13 @@ from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.records.record import Record
 from raftchaos.common.schema.errors import Origin, Problems, format_value
 from raftchaos.common.schema.violations import FieldConflict
+from raftchaos.experiments.cells import SERVICE_ANNOTATION
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.suites import ResolvedSuite
-from raftchaos.experiments.table_cells import SERVICE_ANNOTATION
 from raftchaos.experiments.validation.loader import check_size, parse_submission, parse_suite
 from raftchaos.experiments.validation.validator_pool import ValidatorPool
-from raftchaos.onboarding.service_restart import restart_experiment
 from raftchaos.operator.policy import OperatorPolicy, Spec, risk_warnings
+from raftchaos.suites.planning.service_restart import restart_experiment
 
 _ALL_NAMESPACES: Final = ""
 """The API server's notation for all namespaces.

@@ -11,10 +11,10 @@ from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun
 from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.common.errors import NodeTooSlow
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import ResolvedSuite
-from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
 lazy from tests.simulation.machine import Machine
 
 RESTART = "restart"
@@ -26,13 +26,13 @@ _BROKEN = (Verdict.FAILED, CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN)
 _RESULTS = (_PASSED,) * 4 + (_BROKEN, _TEMPORARY)
 
 
-def simulated_cell(summary: FinishedTask) -> TableCell:
+def simulated_cell(summary: FinishedTask) -> MatrixCell:
     """Return the cell of a task named SERVICE-DEPENDENCY-FAULT. It is arbitrary, but the same for every leader."""
     service, dependency, fault = summary.name.split("-")
     is_complete = summary.status is TaskStatus.COMPLETED
     verdict, outcome, finding = _RESULTS[zlib.crc32(summary.id.encode()) % len(_RESULTS)] if is_complete else _TEMPORARY
     position = CellPosition(service, dependency, FaultKind(fault))
-    return TableCell(position=position, experiment=summary.name, outcome=outcome, finding=finding, verdict=verdict)
+    return MatrixCell(position=position, experiment=summary.name, outcome=outcome, finding=finding, verdict=verdict)
 
 
 class SimulatedSurroundings:

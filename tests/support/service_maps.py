@@ -9,8 +9,8 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files, resolve
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceInstance, ServiceLink, ServiceMap
-from raftchaos.onboarding.service_experiments import plan_experiments
-from raftchaos.onboarding.service_plan import ServicePlan
+from raftchaos.suites.planning.service_experiments import plan_experiments
+from raftchaos.suites.planning.service_plan import ServicePlan
 
 _APPLICATION = """
 apiVersion: raftchaos.io/v1

@@ -18,13 +18,13 @@ from raftchaos.client.messages.suite_proposal import (
 )
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.names import is_name
-from raftchaos.dependency_table.estimate import estimate_seconds
 from raftchaos.experiments.validation.messages import PreviewBody
-from raftchaos.onboarding.all_services import SystemPlan, plan_all_services
-from raftchaos.onboarding.dry_runs import try_experiments
-from raftchaos.onboarding.left_out_events import left_out_events
-from raftchaos.onboarding.planning import ServiceOptions
-from raftchaos.onboarding.suite_document import DEFAULT_SUITE_NAME, new_suite, with_contents
+from raftchaos.suites.planning.all_services import SystemPlan, plan_all_services
+from raftchaos.suites.planning.dry_runs import try_experiments
+from raftchaos.suites.planning.estimate import estimate_seconds
+from raftchaos.suites.planning.left_out_events import left_out_events
+from raftchaos.suites.planning.planner import ServiceOptions
+from raftchaos.suites.planning.suite_document import DEFAULT_SUITE_NAME, new_suite, with_contents
 from raftchaos.verdicts.results.tasks import PreviewResponse
 
 

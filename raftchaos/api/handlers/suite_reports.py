@@ -16,8 +16,8 @@ from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.common.http_server.fair_queue import WORKER_THREAD_BUDGET
 from raftchaos.common.identity.callers import caller_queue_class
-from raftchaos.dependency_table.formats import render_suite_run
 from raftchaos.reports.formats import FORMATS
+from raftchaos.suites.report.formats import render_suite_run
 from raftchaos.verdicts.assembly.task_views import find_task
 from raftchaos.verdicts.results.report import TaskReport
 

@@ -29,10 +29,10 @@ from raftchaos.common.errors import Conflict, NotFound, UsageError
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.callers import CALLER, caller_key
 from raftchaos.common.schema.api_body import EmptyBody
-from raftchaos.dependency_table.suite_view import run_rows, run_view
 from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.spec.cron import next_due_ms
 from raftchaos.experiments.suites import SavedSuite
+from raftchaos.suites.report.run_view import run_rows, run_view
 
 
 async def suites(context: Context, request: web.Request) -> web.StreamResponse:

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse
-from raftchaos.experiments.table_cells import CellPosition
+from raftchaos.experiments.cells import CellPosition
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATCH_SECONDS
 from raftchaos.faults.spec.traffic_access import Consent
 

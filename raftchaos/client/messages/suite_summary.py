@@ -3,8 +3,8 @@
 from enum import StrEnum
 
 from raftchaos.common.schema.api_body import ApiObject
+from raftchaos.experiments.cells import CellPosition, CellStatus, Harm
 from raftchaos.experiments.probe_summaries import RequestCounts
-from raftchaos.experiments.table_cells import CellPosition, CellStatus, Harm
 
 
 class TrendPoint(ApiObject, frozen=True, kw_only=True):

@@ -8,6 +8,7 @@ from raftchaos.client.messages.schedules import FiringView
 from raftchaos.client.messages.suite_summary import SuiteSummary
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Reason
+from raftchaos.experiments.cells import MatrixCell
 from raftchaos.experiments.suites import (
     MAX_SUITE_EXPERIMENTS,
     ServiceName,
@@ -16,7 +17,6 @@ from raftchaos.experiments.suites import (
     SuiteRunStatus,
     SystemPart,
 )
-from raftchaos.experiments.table_cells import TableCell
 from raftchaos.verdicts.results.tasks import TaskId
 
 _SuiteDocument = Annotated[
@@ -156,7 +156,7 @@ class SuiteRunView(ApiResponse, frozen=True, kw_only=True):
     summary: SuiteSummary
     has_details: bool
     """False for an old run of which only the counts are kept. Its lists are empty."""
-    cells: tuple[TableCell, ...]
+    cells: tuple[MatrixCell, ...]
     """All cells, in the order of the suite."""
     other_experiments: tuple[OtherExperiment, ...]
     restarts: tuple[RestartView, ...]

@@ -13,7 +13,7 @@ point in time are milliseconds since the Unix epoch.
 - `evaluation` records what the probes have shown about the service, and `dependency_calls` which of its dependencies
   their requests use.
 - `task_summary` is what remains of a finished task, and `secrets` makes the public form of an unfinished one.
-- `cells` has the latest results of the cells of the dependency table, and `damage` what a task has left broken.
+- `cells` has the latest results of the cells of the result matrix, and `damage` what a task has left broken.
 - `access` has the tokens and CAs, `objectives` the objectives, and `notices` the undelivered notifications.
 - `autopilot` has the autopilot's settings, its latest changes, and the nodes that it has removed.
 - `results` defines the result of a command, and `dedup` keeps the latest ones, so that a retry is harmless.

@@ -1,4 +1,4 @@
-"""The stored results of each cell of the dependency table (see `experiments.table_cells`).
+"""The stored results of each cell of the result matrix (see `experiments.cells`).
 
 Kinds of faults and outcomes are stored as text. The state machine never interprets them, and a release can add further
 ones without changing the stored format.

@@ -64,7 +64,7 @@ class ClusterState(ExecutionState, frozen=True):
     """The number of undelivered notices that were dropped because `notices` was full."""
     autopilot: AutopilotState = field(default_factory=AutopilotState)
     cells: dict[CellKey, StoredCell] = field(default_factory=dict)
-    """The cells of the dependency table, beginning with the one that ran longest ago. Their size is limited."""
+    """The cells of the result matrix, beginning with the one that ran longest ago. Their size is limited."""
     suites: dict[str, SavedSuite] = field(default_factory=dict)
     suite_runs: dict[str, SuiteRun] = field(default_factory=dict)
     """The unfinished suite runs by ID, in the order of their submission. Only the first may have begun."""

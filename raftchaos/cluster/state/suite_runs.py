@@ -1,7 +1,7 @@
 """The replicated state of suite runs.
 
 The state machine keeps what the leader has decided and observed, and interprets little of it. The rules are in
-`raftchaos.dependency_table.suite_rules`.
+`raftchaos.suites.runs.order`.
 """
 
 import hashlib
@@ -67,7 +67,7 @@ class EntryResult(Record, frozen=True, omit_defaults=True):
     exit_code: Count
     """The exit code of a command that has waited for only this task."""
     judged_cell: bytes | None = None
-    """A `TableCell` as JSON, so that it can gain fields without a new format. None if the experiment has no cell."""
+    """A `MatrixCell` as JSON, so that it can gain fields without a new format. None if the experiment has no cell."""
     is_conclusive: bool = False
     should_repeat: bool = False
     """Whether another attempt may well give a better result."""

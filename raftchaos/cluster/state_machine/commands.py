@@ -368,7 +368,7 @@ class FinishTask(LeaderCommand, frozen=True):
 
 
 class RecordCellResult(LeaderCommand, frozen=True):
-    """Store the history of the cell of the dependency table that awaits the result of a finished task."""
+    """Store the history of the cell of the result matrix that awaits the result of a finished task."""
 
     task: str
     history: CellHistory

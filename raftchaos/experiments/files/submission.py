@@ -5,7 +5,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raftchaos.experiments.table_cells import CellPosition
+from raftchaos.experiments.cells import CellPosition
 from raftchaos.experiments.validation.cell import REPAIRED_ANNOTATION
 from raftchaos.experiments.validation.document import Document, referenced_documents
 
@@ -16,7 +16,7 @@ def scenarios_of(orchestration: Document, documents: Sequence[Document]) -> list
 
 
 def cell_positions(documents: Iterable[Document]) -> dict[str, CellPosition]:
-    """Return the position in the dependency table of each experiment that has one, by the experiment's name."""
+    """Return the position in the result matrix of each experiment that has one, by the experiment's name."""
     return {
         document.name: position
         for document in documents

@@ -15,7 +15,7 @@ collected problems.
 - `faults` resolves the faults of scenarios and steps, and defines `ValidationContext`.
 - `probes` resolves probes and hooks, and checks assertions.
 - `steps` handles conditions, nested experiments and pod targets, and `step_variants` ramps and searches.
-- `cell` checks the annotations that give an experiment a cell of the dependency table.
+- `cell` checks the annotations that give an experiment a cell of the result matrix.
 - `suite` validates a ChaosSuite with the experiments in it.
 - `secrets` finds the secret values, and refuses those that could not be kept.
 - `default_pods` supplies the default target in a Kubernetes resource.

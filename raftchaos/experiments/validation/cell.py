@@ -1,4 +1,4 @@
-"""Validation of the annotations that give an experiment a cell in the dependency table."""
+"""Validation of the annotations that give an experiment a cell in the result matrix."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -6,7 +6,7 @@ from typing import Final
 from raftchaos.common.schema.errors import format_value
 from raftchaos.common.schema.violations import InvalidValue
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH, CellDefinition
-from raftchaos.experiments.table_cells import DEPENDENCY_ANNOTATION, FAULT_ANNOTATION, SERVICE_ANNOTATION, FaultKind
+from raftchaos.experiments.cells import DEPENDENCY_ANNOTATION, FAULT_ANNOTATION, SERVICE_ANNOTATION, FaultKind
 from raftchaos.experiments.validation.faults import ValidationContext
 
 ACCEPTED_ANNOTATION: Final = "raftchaos.io/accepted"

@@ -20,9 +20,9 @@ from raftchaos.cluster.state_machine.commands import NoticesDelivered, encode
 from raftchaos.common import limits
 from raftchaos.common.counters.interface import Meter
 from raftchaos.common.system.clock import Backoff, Clock
-from raftchaos.dependency_table.suite_view import run_view
 from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
 from raftchaos.raft.replicated_log import ReplicatedLog
+from raftchaos.suites.report.run_view import run_view
 
 NOTICE_RETRY_DELAY: Final = 1.0
 """The first delay before a notice is sent again. It doubles after each failed attempt."""

@@ -10,7 +10,7 @@ import msgspec
 
 from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.cluster.state.notices import EndedSuiteRun
-from raftchaos.dependency_table import summary_text
+from raftchaos.suites.report import summary_text
 
 
 def describe_run(run: EndedSuiteRun, view: SuiteRunView | None) -> str:

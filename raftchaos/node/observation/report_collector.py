@@ -2,7 +2,7 @@
 
 Each node keeps its own `TaskRecord`, with the traffic and the probe results that it observed. The collecting node
 fetches the records of all other nodes and merges them with its own. The report of a finished task is completed here
-with its diagnoses and its cell of the dependency table, so no reader of a report has to judge it.
+with its diagnoses and its cell of the result matrix, so no reader of a report has to judge it.
 
 A record's field `task_with_runs` holds the complete task with its runs. This field is the same on every node, so it is
 fetched from other nodes only if the local node has no record.
@@ -20,10 +20,10 @@ from raftchaos.common.http_server.fair_queue import WORKER_THREAD_BUDGET
 from raftchaos.common.identity.callers import caller_queue_class
 from raftchaos.common.records.record import unpack
 from raftchaos.common.schema.api_body import MissingNode
-from raftchaos.dependency_table.cells import with_cell
 from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
 from raftchaos.node.fanout import FanoutResult
+from raftchaos.suites.judging.judge import with_cell
 from raftchaos.verdicts.assembly.task_views import finished_task_view
 from raftchaos.verdicts.evaluation.task_monitor import SAMPLE_DELIVERY_SECONDS
 from raftchaos.verdicts.report.diagnosis import diagnose

@@ -4,7 +4,6 @@ from dataclasses import dataclass
 from functools import partial
 
 from raftchaos.cluster.state.registry import NodeStatus
-from raftchaos.dependency_table.estimate import estimate_seconds
 from raftchaos.leader.cell_recorder import CellRecorder
 from raftchaos.leader.loop import Leader
 from raftchaos.leader.members.autopilot import Autopilot
@@ -19,6 +18,7 @@ from raftchaos.node.context import PeerContext
 from raftchaos.node.health.survey import survey_cluster
 from raftchaos.peer.components.core import PeerCore
 from raftchaos.peer.components.node import NodeComponents
+from raftchaos.suites.planning.estimate import estimate_seconds
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ Both use these modules:
 - `moved_text` words the metrics that moved.
 - `advice`: the suggested next steps for each verdict.
 
-`raftchaos.dependency_table` does the same for several tasks.
+`raftchaos.suites.report` does the same for several tasks.
 """
 
 lazy from raftchaos.reports.writers import render_format

@@ -12,8 +12,8 @@ from msgspec import field
 from raftchaos.analytics.results.moved import MovedMetrics
 from raftchaos.analytics.results.views import Anomaly
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse, MissingNode
+from raftchaos.experiments.cells import MatrixCell
 from raftchaos.experiments.resolved import ResolvedOrchestration
-from raftchaos.experiments.table_cells import TableCell
 from raftchaos.measurements.call_units import CallUnit
 from raftchaos.measurements.operation_view import OperationView
 from raftchaos.measurements.probe_failures import ProbeFailure
@@ -241,7 +241,7 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """The calls through each of the other proxies."""
     diagnoses: tuple[ReportedDiagnosis, ...] = ()
     """Why the service failed, and what to change. It is empty unless the verdict is `failed`."""
-    cell: TableCell | None = None
-    """The result in the dependency table. It is absent while the task runs, and if its experiment tests no cell."""
+    cell: MatrixCell | None = None
+    """The result in the result matrix. It is absent while the task runs, and if its experiment tests no cell."""
     moved_metrics: MovedMetrics | None = None
     """The metrics in Prometheus that moved during the faults. It is absent if no Prometheus is known."""

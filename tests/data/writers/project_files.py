@@ -17,8 +17,8 @@ from raftchaos.cli.init import all_services
 from raftchaos.cli.main import main
 from raftchaos.cli.scan.files import write_accepted
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
-from raftchaos.onboarding.service_experiments import plan_experiments
 from raftchaos.scan.wording.accepted import with_findings
+from raftchaos.suites.planning.service_experiments import plan_experiments
 from tests.support.scan_recordings import corpus
 from tests.support.scan_recordings.judgments import judge_recording
 from tests.support.service_maps import map_of_links

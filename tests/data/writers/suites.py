@@ -7,7 +7,7 @@ no port. No suite that runs has `known`, because the peer would then store the s
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 from tests.support.processes.table_files import cell_document

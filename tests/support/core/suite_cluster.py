@@ -18,8 +18,8 @@ from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
-from raftchaos.dependency_table.suite_view import run_view
 from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
 from raftchaos.experiments.reasons.execution import NoNodeMatched
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
@@ -27,9 +27,9 @@ from raftchaos.experiments.reasons.steady_state import Confounded, DuringFaults,
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import ResolvedSuite
-from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
 from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport
 from raftchaos.node.context import PeerContext
+from raftchaos.suites.report.run_view import run_view
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 RUN = "weekly-1"
@@ -180,10 +180,10 @@ class SuiteCluster(StateMachineDriver):
             history = stored.history.after(result, is_conclusive=cell.is_conclusive)
             self.must(c.RecordCellResult(self.term, summary.id, history))
 
-    def _cell(self, summary: FinishedTask) -> TableCell:
+    def _cell(self, summary: FinishedTask) -> MatrixCell:
         service, dependency, fault = summary.name.split("-", 2)
         result = self._results[summary.id] if summary.status is TaskStatus.COMPLETED else NO_EVIDENCE
-        return TableCell(
+        return MatrixCell(
             position=CellPosition(service, dependency, FaultKind(fault)),
             experiment=summary.name,
             outcome=result.outcome,
@@ -193,7 +193,7 @@ class SuiteCluster(StateMachineDriver):
             advice="Set a timeout. " * 400,
         )
 
-    async def _reported_cell(self, summary: FinishedTask) -> TableCell | None:
+    async def _reported_cell(self, summary: FinishedTask) -> MatrixCell | None:
         return self._cell(summary) if self.has_reports else None
 
     async def _compare(self, suite: ResolvedSuite) -> Comparison:

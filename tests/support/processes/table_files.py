@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from tests.support.processes.cluster_driver import Shop, orchestration, outage
 
 

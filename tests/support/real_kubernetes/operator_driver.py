@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from tests.support.processes.cluster_driver import Shop, wait_until
 from tests.support.real_kubernetes.api_server import RESOURCES, SUITES, KubernetesApi
 from tests.support.real_kubernetes.control_plane import program

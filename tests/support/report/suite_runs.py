@@ -7,20 +7,20 @@ from msgspec.structs import asdict, replace
 
 from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView
 from raftchaos.common.verdict import Verdict
-from raftchaos.dependency_table.suite_outcome import count_cells
-from raftchaos.dependency_table.summary import summarize
-from raftchaos.experiments.probe_summaries import RequestCounts
-from raftchaos.experiments.suites import StopReason, SuiteCounts, SuiteRunStatus, SystemPart
-from raftchaos.experiments.table_cells import (
+from raftchaos.experiments.cells import (
     CellFinding,
     CellOutcome,
     CellPosition,
     FaultKind,
     Harm,
+    MatrixCell,
     PastResult,
-    TableCell,
 )
+from raftchaos.experiments.probe_summaries import RequestCounts
+from raftchaos.experiments.suites import StopReason, SuiteCounts, SuiteRunStatus, SystemPart
 from raftchaos.reports import fixes
+from raftchaos.suites.report.summary import summarize
+from raftchaos.suites.runs.outcome import count_cells
 
 NOW_MS = 1_799_632_800_000
 WEEK_MS = 7 * 86_400_000
@@ -28,10 +28,10 @@ HAD_PASSED = PastResult("earlier", NOW_MS - WEEK_MS, Verdict.PASSED, CellOutcome
 HAD_FAILED = replace(HAD_PASSED, verdict=Verdict.FAILED)
 
 
-def cell(name: str, outcome: CellOutcome, verdict: Verdict | None, **fields: Any) -> TableCell:
+def cell(name: str, outcome: CellOutcome, verdict: Verdict | None, **fields: Any) -> MatrixCell:
     """Return the cell that a name such as `api-redis-slow` stands for."""
     service, dependency, fault = name.split("-", 2)
-    return TableCell(
+    return MatrixCell(
         position=CellPosition(service, dependency, FaultKind(fault)),
         experiment=name,
         outcome=outcome,
@@ -42,12 +42,12 @@ def cell(name: str, outcome: CellOutcome, verdict: Verdict | None, **fields: Any
     )
 
 
-def recovered(name: str, failed: int = 0, late: int = 0, **fields: Any) -> TableCell:
+def recovered(name: str, failed: int = 0, late: int = 0, **fields: Any) -> MatrixCell:
     """Return a cell that has passed, although requests failed or were late."""
     return cell(name, CellOutcome.DEGRADED, Verdict.PASSED, requests=RequestCounts(240, failed, late), **fields)
 
 
-def failed(name: str, count: int, explanation: str = "requests failed", **fields: Any) -> TableCell:
+def failed(name: str, count: int, explanation: str = "requests failed", **fields: Any) -> MatrixCell:
     """Return a cell that has failed with `count` failed requests."""
     fields = {"finding": CellFinding.REQUESTS_FAILED, "outcome": CellOutcome.DEGRADED, **fields}
     return cell(name, verdict=Verdict.FAILED, explanation=explanation, requests=RequestCounts(410, count), **fields)
@@ -69,7 +69,7 @@ def run_row(counts: SuiteCounts, weeks_ago: int = 0, **fields: Any) -> SuiteRunR
     return replace(row, **fields)
 
 
-def view_of(cells: Sequence[TableCell], earlier_runs: Sequence[SuiteRunRow] = (), **fields: Any) -> SuiteRunView:
+def view_of(cells: Sequence[MatrixCell], earlier_runs: Sequence[SuiteRunRow] = (), **fields: Any) -> SuiteRunView:
     """Return the view of a finished run with these cells."""
     row = run_row(count_cells(cells, len(fields.get("untested", ()))))
     view = SuiteRunView(

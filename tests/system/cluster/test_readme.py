@@ -9,7 +9,7 @@ import re
 import pytest
 import yaml
 
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.peer.local.local_peer import responds_ok
 from tests.support.doc_pages import fenced_block, page_section, read_page, shell_commands
 from tests.support.paths import REPOSITORY_ROOT

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
 
 

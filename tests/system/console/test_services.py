@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from tests.support.console import table_rows
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage

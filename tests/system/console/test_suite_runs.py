@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from tests.support.console import finished_suite_run, go_to, table_rows
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage

@@ -12,7 +12,7 @@ from typing import Any
 
 from raftchaos.analytics.results.recorded_metrics import FORECAST_METRICS
 from raftchaos.common.subprocesses.ports import free_port
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 from tests.support.services.real_servers import redis
 

@@ -11,7 +11,7 @@ from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.records.record import unpack
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.verdicts.task_records.task_history import TaskRecord, TaskWithRuns, build_record
 from tests.support.api.plain_http import insecure_client
 from tests.support.fakes.fake_peer import TERM, ServedPeers, TaskDriver

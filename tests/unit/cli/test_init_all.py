@@ -18,14 +18,14 @@ from raftchaos.experiments.files.loading import load_user_files
 from raftchaos.experiments.suites import SavedSuite, SystemPart
 from raftchaos.experiments.validation.loader import parse_suite
 from raftchaos.faults.results.service_map import ServiceKind
-from raftchaos.onboarding.comparison import compare_suite
-from raftchaos.onboarding.service_experiments import PlannedExperiment, plan_experiments
-from raftchaos.onboarding.service_plan import ServicePlan
-from raftchaos.onboarding.suite_document import folder_suite
 from raftchaos.operator.documents import to_suite_document
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.validation import analyze_suite_in_worker
 from raftchaos.probes.spec.resolved import ProbePhase
+from raftchaos.suites.planning.comparison import compare_suite
+from raftchaos.suites.planning.service_experiments import PlannedExperiment, plan_experiments
+from raftchaos.suites.planning.service_plan import ServicePlan
+from raftchaos.suites.planning.suite_document import folder_suite
 from tests.support.cli import CliResult
 from tests.support.service_maps import map_of_links
 

@@ -21,17 +21,18 @@ from raftchaos.cli.init.service import (
 from raftchaos.cli.init.service_options import OptionsByService
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.system.generated_files import MANIFEST_NAME
-from raftchaos.dependency_table.text import EVENT_LABELS
-from raftchaos.experiments.table_cells import FaultKind
+from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.validation.loader import parse_suite
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import MappedService, ServiceInstance, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
-from raftchaos.onboarding.dry_runs import DryRunResult, RefusedExperiment
-from raftchaos.onboarding.planning import ServiceOptions
-from raftchaos.onboarding.project_files import signature, write_experiments, write_files
-from raftchaos.onboarding.service_experiments import plan_experiments
-from raftchaos.onboarding.service_plan import Dependency, ServicePlan
+from raftchaos.onboarding.project_files import write_files
+from raftchaos.suites.planning.dry_runs import DryRunResult, RefusedExperiment
+from raftchaos.suites.planning.experiment_files import signature, write_experiments
+from raftchaos.suites.planning.planner import ServiceOptions
+from raftchaos.suites.planning.service_experiments import plan_experiments
+from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
+from raftchaos.suites.report.matrix_text import EVENT_LABELS
 from raftchaos.verdicts.results.tasks import RefusalView
 from tests.support.cli import CliResult
 from tests.support.service_maps import map_of_links

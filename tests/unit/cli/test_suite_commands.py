@@ -10,8 +10,8 @@ import yaml
 from raftchaos.cli.tasks import attended_suite, suite_watcher
 from raftchaos.cli.views.suite import describe_progress, submission_parts
 from raftchaos.client.api_client import Client
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.experiments.suites import StopReason
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.core.suite_cluster import BREAKS, DISTURBED, RUN, SuiteCluster, suite_of
 from tests.support.fakes.fake_peer import ServedPeers

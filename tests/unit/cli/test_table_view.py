@@ -1,19 +1,19 @@
-"""The layout of the dependency table in a terminal."""
+"""The layout of the result matrix in a terminal."""
 
 import pytest
 
+from raftchaos.cli.views.matrix import MAX_WIDTH, suite_run_parts, table_lines
 from raftchaos.cli.views.output import render
-from raftchaos.cli.views.table import MAX_WIDTH, suite_run_parts, table_lines
 from raftchaos.common.verdict import Verdict
-from raftchaos.dependency_table.text import build_table
-from raftchaos.experiments.table_cells import CellFinding, CellOutcome, CellPosition, FaultKind, TableCell
+from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
+from raftchaos.suites.report.matrix_text import build_table
 from tests.support.report.suite_runs import WEEKLY_RUN, view_of
 
 
-def failed_row(dependency: str, outcome: CellOutcome, restarts: int = 0) -> list[TableCell]:
+def failed_row(dependency: str, outcome: CellOutcome, restarts: int = 0) -> list[MatrixCell]:
     """Return a cell for each event."""
     return [
-        TableCell(
+        MatrixCell(
             position=CellPosition("worker", dependency, fault),
             experiment=fault,
             outcome=outcome,
@@ -80,7 +80,7 @@ def test_a_log_has_the_summary_above_the_table_and_each_fix_on_one_line(capsys: 
 def test_columns_that_do_not_fit_go_into_a_second_table(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftchaos.cli.views.table.output_width", lambda: 80)
+    monkeypatch.setattr("raftchaos.cli.views.matrix.output_width", lambda: 80)
     render(*suite_run_parts(view_of(failed_row("db", CellOutcome.NOT_RECOVERED))))
     lines = capsys.readouterr().out.splitlines()
     rows = [line for line in lines if line.startswith(" worker → db  ")]

@@ -13,8 +13,8 @@ from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.schema.names import is_name
 from raftchaos.common.system.clock import SystemClock
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.experiments.suites import ResolvedSuite, SuiteCounts, SuiteRunStatus
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from raftchaos.experiments.validation.loader import parse_suite
 from raftchaos.operator.admission import AdmissionWebhook
 from raftchaos.operator.authorization import ExperimentAuthorizer

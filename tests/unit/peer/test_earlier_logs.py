@@ -19,7 +19,7 @@ import msgpack
 import msgspec
 import pytest
 
-from raftchaos.api.handlers.table import table_view
+from raftchaos.api.handlers.matrix import matrix_view
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.dedup import ResultCache
 from raftchaos.cluster.state.task_summary import decode_summary
@@ -117,7 +117,7 @@ def test_a_data_directory_of_0_4_0_has_its_cells_and_schedules(kind: str) -> Non
     expected = json.loads((folder / "expected.json").read_text())
     state = stored_state("0.4.0", folder / kind)
     assert check(state) == []
-    assert json.loads(msgspec.json.encode(table_view(state).cells)) == expected["cells"]
+    assert json.loads(msgspec.json.encode(matrix_view(state).cells)) == expected["cells"]
     schedules = [
         {
             "name": name,

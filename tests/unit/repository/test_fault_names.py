@@ -23,6 +23,7 @@ MAY_NAME_FAULTS = (
     "raftchaos/api/toxiproxy/",
     "raftchaos/experiments/spec/builtin_scenarios.py",
     "raftchaos/onboarding/",
+    "raftchaos/suites/planning/",
     "raftchaos/scan/",
     # This recommends other faults for the errors that only a client can raise.
     "raftchaos/proxy/catalog/mysql_error.py",

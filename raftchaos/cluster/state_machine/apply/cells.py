@@ -1,4 +1,4 @@
-"""Handlers that keep the results of the cells of the dependency table.
+"""Handlers that keep the results of the cells of the result matrix.
 
 A cell's outcome follows from the report of its task, which exists only once the task has finished. So the end of a task
 merely notes it in its cell. The leader then collects the report, and proposes the cell's new history.

@@ -1,4 +1,4 @@
-"""Tests that the replicated state keeps the latest results of each cell of the dependency table."""
+"""Tests that the replicated state keeps the latest results of each cell of the result matrix."""
 
 from msgspec.structs import replace
 

@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from raftchaos.common.errors import InvalidDocument
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.experiments.spec.variables import VariableOverrides
 from raftchaos.experiments.suites import SystemPart
-from raftchaos.experiments.table_cells import CellPosition, FaultKind
 from raftchaos.experiments.validation.loader import load_files, parse_suite
 
 SECRET = "hunter2-hunter2"

@@ -20,11 +20,11 @@ from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system import threads
 from raftchaos.common.system.clock import SystemClock
+from raftchaos.experiments.cells import CellOutcome
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
 from raftchaos.experiments.statuses import ReasonCategory
 from raftchaos.experiments.suites import SuiteOutcome
-from raftchaos.experiments.table_cells import CellOutcome
 from raftchaos.monitoring.notifiers.config import SLACK, WEBHOOK, NotifierSettings
 from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
 from raftchaos.monitoring.notifiers.payloads import webhook_body

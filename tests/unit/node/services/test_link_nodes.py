@@ -7,7 +7,7 @@ from raftchaos.faults.results.inventory import LocalService, NodeInventory, Serv
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.node.services.link_nodes import has_choice_of_nodes, with_link_nodes
 from raftchaos.node.services.service_lookup import with_probe_nodes
-from raftchaos.onboarding.service_plan import Dependency, ServicePlan
+from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 from tests.support.service_maps import map_of_links, mapped_service, resolved_experiments, service_link
 
 PLAN = ServicePlan(

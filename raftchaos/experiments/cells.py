@@ -1,0 +1,272 @@
+"""The result matrix: how a service fared under each kind of fault at each of its dependencies.
+
+Each cell is the result of one experiment, whose annotations say where it belongs. `raftchaos init --service` writes
+such experiments, and `raftchaos.suites.judging` derives the cells from their reports.
+"""
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Final, Self
+
+from raftchaos.common.errors import UsageError
+from raftchaos.common.schema.api_body import ApiObject
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.probe_summaries import RequestCounts
+
+SERVICE_ANNOTATION: Final = "raftchaos.io/service"
+DEPENDENCY_ANNOTATION: Final = "raftchaos.io/dependency"
+FAULT_ANNOTATION: Final = "raftchaos.io/fault"
+
+
+class FaultKind(StrEnum):
+    """A column of the result matrix: an event at a dependency."""
+
+    SLOW = "slow"
+    ERRORS = "errors"
+    SHORT_OUTAGE = "short-outage"
+    DOWN = "down"
+    """The long outage."""
+    RESTART = "restart"
+    FAILOVER = "failover"
+    NEW_ADDRESS = "new-address"
+    DNS_FAILURE = "dns-failure"
+    """All lookups of the service fail. It has one such cell, at the first dependency whose name it looks up."""
+    START_DURING_OUTAGE = "start-during-outage"
+
+
+class CellPosition(ApiObject, frozen=True):
+    """The place of an experiment in the result matrix."""
+
+    service: str
+    dependency: str | None
+    """The dependency that gets the fault, or null if an instance of the service itself does."""
+    fault: FaultKind
+
+    def to_annotations(self) -> dict[str, str]:
+        """Return the annotations that give an experiment this position."""
+        dependency = {} if self.dependency is None else {DEPENDENCY_ANNOTATION: self.dependency}
+        return {SERVICE_ANNOTATION: self.service, **dependency, FAULT_ANNOTATION: self.fault.value}
+
+    @classmethod
+    def from_annotations(cls, annotations: Mapping[str, str]) -> Self | None:
+        """Return the position that annotations state, if any. Raises `UsageError` for an unknown kind of fault."""
+        if SERVICE_ANNOTATION not in annotations:
+            return None
+        fault = annotations.get(FAULT_ANNOTATION, "")
+        if fault not in tuple(FaultKind):
+            raise UsageError(
+                f"found {fault!r} in the annotation {FAULT_ANNOTATION}, expected one of {', '.join(FaultKind)}",
+                hint=f"correct it, or remove the annotation {SERVICE_ANNOTATION}",
+            )
+        return cls(annotations[SERVICE_ANNOTATION], annotations.get(DEPENDENCY_ANNOTATION), FaultKind(fault))
+
+
+class CellOutcome(StrEnum):
+    """What happened to the service. Whether that is acceptable is a matter of the experiment's verdict."""
+
+    SURVIVED = "survived"
+    """Requests met the fault, and neither they nor any check failed from the first fault on."""
+    DEGRADED = "degradedAndRecovered"
+    RESUMED = "resumed"
+    """The service's work went on after the fault. That does not show whether it has lost jobs."""
+    NOT_RECOVERED = "didNotRecover"
+    UNKNOWN = "couldNotTell"
+    """The experiment has run, but its evidence is incomplete."""
+    NOT_APPLICABLE = "doesNotApply"
+    """The experiment has run, but the service lacked what its event acts on."""
+    NOT_TESTED = "notTested"
+    """The experiment has not run."""
+
+
+class CellFinding(StrEnum):
+    """What the user should know about a cell."""
+
+    STAYED_BROKEN = "stayedBroken"
+    STUCK_UNDER_FAULT = "stuckUnderFault"
+    """The service did not get away from a fault such as a failover, but was healthy once that was reverted."""
+    RECOVERED_LATE = "recoveredLate"
+    RESTARTED = "restarted"
+    """A process exited and was replaced, which the experiment has allowed."""
+    DEPENDENCY_AVOIDED = "dependencyAvoided"
+    """The service's responses are good, but it has stopped calling the dependency."""
+    LOST_WRITES = "lostWrites"
+    """The audit has found writes that were lost, duplicated or reordered."""
+    REQUESTS_FAILED = "requestsFailed"
+    """The service broke any other condition, such as one that applied during the fault."""
+    ONLY_INSTANCE_DEGRADED = "onlyInstanceDegraded"
+    """The instance with the fault failed checks, but the service as a whole did not."""
+    SLOW_FAILOVER = "slowFailover"
+    """The service failed checks while one of its instances was cut off."""
+    UNHEALTHY_BEFORE = "unhealthyBefore"
+    SLOW_BEFORE = "slowBefore"
+    """No fault was injected, because the service responded correctly, but too slowly."""
+    MAY_HAVE_STOPPED = "mayHaveStopped"
+    """Some work or a process has not come back, which may or may not be due to the fault."""
+    DEPENDENCY_STAYED_DOWN = "dependencyStayedDown"
+    """The dependency was restarted, and was not seen to come back."""
+    NOT_OBSERVED = "notObserved"
+    """All checks passed, but no `service` probe shows that any of them met the fault."""
+    NO_OPEN_CONNECTION = "noOpenConnection"
+    """A failover found no connection that it could leave behind."""
+    INCONCLUSIVE = "inconclusive"
+
+
+_FINDINGS_WITHOUT_RESULT: Final = frozenset(
+    {
+        CellFinding.INCONCLUSIVE,
+        CellFinding.MAY_HAVE_STOPPED,
+        CellFinding.DEPENDENCY_STAYED_DOWN,
+        CellFinding.UNHEALTHY_BEFORE,
+        CellFinding.SLOW_BEFORE,
+    }
+)
+"""With one of these, the verdict `failed` stems from a fault that was not reverted, and not from the service."""
+
+
+class CellStatus(StrEnum):
+    """How a cell counts in its run, which also decides its color. The most urgent status comes first."""
+
+    FAILED = "failed"
+    ACCEPTED = "accepted"
+    """The cell has failed, and the experiment's file accepts that."""
+    COULD_NOT_TELL = "couldNotTell"
+    NOT_RUN = "notRun"
+    GONE = "gone"
+    PASSED = "passed"
+    DOES_NOT_APPLY = "doesNotApply"
+
+
+class Harm(StrEnum):
+    """The worst that happened in a cell that has failed. The greatest harm comes first."""
+
+    STAYED_BROKEN = "stayedBroken"
+    """The service is out of order until somebody repairs it."""
+    LOST_WRITES = "lostWrites"
+    STUCK_UNDER_FAULT = "stuckUnderFault"
+    """The service was out of order until the fault was reverted, which a real failover never is."""
+    CRASHED = "crashed"
+    RECOVERED_LATE = "recoveredLate"
+    OTHER_ROUTES = "otherRoutes"
+    """Requests that do not need the dependency failed or were late."""
+    HUNG = "hung"
+    OTHER = "other"
+    """The service broke any other condition, such as that an optional dependency causes no errors."""
+
+
+_HARM_OF_FINDINGS: Final[Mapping[CellFinding | None, Harm]] = {
+    CellFinding.STAYED_BROKEN: Harm.STAYED_BROKEN,
+    CellFinding.LOST_WRITES: Harm.LOST_WRITES,
+    CellFinding.STUCK_UNDER_FAULT: Harm.STUCK_UNDER_FAULT,
+    CellFinding.RECOVERED_LATE: Harm.RECOVERED_LATE,
+}
+
+
+class PastResult(ApiObject, frozen=True):
+    """A result of a cell that the cluster has kept."""
+
+    task: str
+    ended_ms: int
+    verdict: Verdict
+    outcome: CellOutcome
+
+
+class MatrixCell(ApiObject, frozen=True, kw_only=True):
+    """The result of one experiment. `task` and `verdict` are null if the experiment has no report."""
+
+    position: CellPosition
+    experiment: str
+    outcome: CellOutcome
+    finding: CellFinding | None = None
+    task: str | None = None
+    verdict: Verdict | None = None
+    """The experiment's verdict, except that an inconclusive cell has never passed."""
+    nodes: tuple[str, ...] = ()
+    """The nodes on which the service was tested, as far as they are known."""
+    explanation: str | None = None
+    """The reasons for the verdict in words."""
+    has_redirect_errors: bool = False
+    """Whether the verdict has left out checks that failed at the start or the end of an interception."""
+    advice: str | None = None
+    """What the experiment's own report advises for the cause of a failure, a restart, or a lack of evidence."""
+    restarts: int = 0
+    """How often a process of the service exited and was replaced."""
+    requests: RequestCounts | None = None
+    """The requests of real clients since the first fault, or those of the experiment if more of them were bad."""
+    are_own_requests: bool = False
+    """Whether `requests` are those of the experiment."""
+    observed_harm: Harm | None = None
+    """The harm that the `service` probe saw under the faults, if that has failed the experiment."""
+    has_unchecked_work: bool = False
+    """Whether the service uses the dependency outside of requests, and no audit has looked for lost jobs."""
+    inapplicable_step: str | None = None
+    """Why a step does not apply to the service, as a clause. The outcome rests on the other steps, if there are any."""
+    outage_seconds: float | None = None
+    """For a long outage, the time for which the dependency has refused connections."""
+    ended_ms: int | None = None
+    acceptance: str | None = None
+    """The reason for which the experiment's file accepts a failure."""
+    earlier: PastResult | None = None
+    """The latest earlier result that showed the cell to pass or to fail."""
+    blocked_by: str | None = None
+    """The broken service because of which the experiment did not run."""
+    error: str | None = None
+    """Why the cluster refused the experiment, or had no report of it."""
+    is_gone: bool = False
+    """Whether the experiment did not run, because its service or its dependency no longer runs anywhere."""
+    attempts: int = 0
+    """How often a suite run has tried the experiment. The cell shows the last attempt."""
+
+    @property
+    def is_service_broken(self) -> bool:
+        """Whether the service was or may have been broken at the end, so that no other experiment should follow."""
+        return self.finding in (CellFinding.STAYED_BROKEN, CellFinding.MAY_HAVE_STOPPED, CellFinding.UNHEALTHY_BEFORE)
+
+    @property
+    def broken_service(self) -> str | None:
+        """The service or the dependency that may have been broken at the end, if any."""
+        if self.finding is CellFinding.DEPENDENCY_STAYED_DOWN:
+            return self.position.dependency or self.position.service
+        return self.position.service if self.is_service_broken else None
+
+    @property
+    def is_applicable(self) -> bool:
+        """Whether the event can happen to the service, as far as is known. If not, the cell needs no verdict."""
+        return self.outcome is not CellOutcome.NOT_APPLICABLE
+
+    @property
+    def is_conclusive(self) -> bool:
+        """Whether the experiment has shown that the cell passes, or that it fails."""
+        return self.verdict in (Verdict.PASSED, Verdict.FAILED) and self.finding not in _FINDINGS_WITHOUT_RESULT
+
+    @property
+    def is_accepted_failure(self) -> bool:
+        """Whether the service has failed, and the experiment's file accepts that."""
+        return self.acceptance is not None and self.verdict is Verdict.FAILED and self.is_conclusive
+
+    @property
+    def status(self) -> CellStatus:
+        """How the cell counts in its run."""
+        if self.outcome is CellOutcome.NOT_TESTED:
+            return CellStatus.GONE if self.is_gone else CellStatus.NOT_RUN
+        if not self.is_applicable:
+            return CellStatus.DOES_NOT_APPLY
+        if not self.is_conclusive:
+            return CellStatus.COULD_NOT_TELL
+        if self.verdict is Verdict.PASSED:
+            return CellStatus.PASSED
+        return CellStatus.ACCEPTED if self.is_accepted_failure else CellStatus.FAILED
+
+    @property
+    def harm(self) -> Harm | None:
+        """The worst that happened, or None unless the service has failed."""
+        if self.status not in (CellStatus.FAILED, CellStatus.ACCEPTED):
+            return None
+        harms = (_HARM_OF_FINDINGS.get(self.finding), self.observed_harm, Harm.OTHER)
+        return next(harm for harm in Harm if harm in harms)
+
+    @property
+    def has_changed(self) -> bool:
+        """Whether the experiment has run, and its verdict or its outcome differs from the earlier one."""
+        if self.earlier is None or self.verdict is None:
+            return False
+        return (self.verdict, self.outcome) != (self.earlier.verdict, self.earlier.outcome)

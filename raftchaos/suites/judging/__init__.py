@@ -1,0 +1,1 @@
+"""Judges the cell of a finished task."""

@@ -1,0 +1,187 @@
+"""The events that a dependency can have, such as an outage or a failover, and the faults that imitate each.
+
+An event is a column of the table of `raftchaos run`. Its *builder* returns the part of an experiment that is peculiar
+to the event, or None if the event does not apply to the dependency. `service_experiments` adds the rest.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
+from raftchaos.experiments.cells import FaultKind
+from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.faults.spec.traffic_access import Consent
+from raftchaos.onboarding.http_request import Json
+from raftchaos.suites.planning.service_plan import (
+    ERROR_FAULTS,
+    OUTAGE_SECONDS,
+    READ_ONLY_FAULTS,
+    RESTART_SECONDS,
+    Dependency,
+    ServicePlan,
+)
+
+_DELAY_MS: Final = 2000
+"""Well above the usual latency limit. Below it, a cell would depend on whether a check had to open a connection."""
+_SILENCE_SECONDS: Final = 20
+"""How long a dependency is silent. A request counts as hanging after 10 s, or 15 s for the `service` probe."""
+_SHORT_OUTAGE_SECONDS: Final = 3
+_SHORT_OUTAGE_COUNT: Final = 3
+"""Some defects show only if a connection is lost at a certain moment, or for the second time."""
+_FAILOVER_SECONDS: Final = 240
+"""The upper limit of a step that ends once the service has recovered. It allows for a slow TCP keep-alive."""
+_START_OUTAGE_SECONDS: Final = 30
+"""The outage within which the service has to stop, to start again, and to call the dependency."""
+
+
+class Event(NamedTuple):
+    """The part of an experiment that depends on the event."""
+
+    situation: str
+    """What the dependency does, as the end of "Does shop recover if redis ...?"."""
+    steps: Sequence[Json]
+    consents: Sequence[Consent] = ()
+    """The side effects that the steps have, and that the user has accepted."""
+    targets: Json | None = None
+    """The fields that select the nodes or pods with the fault, unless those are the service's own."""
+    affects_all_calls: bool = False
+    """Whether the faults may also affect the other dependencies, so that no route has to keep working."""
+    interrupts_service: bool = False
+    """Whether the service cannot keep working, even if the dependency is optional."""
+
+
+def fault_step(name: str, fault_type: str, seconds: int, parameters: Json) -> Json:
+    """Return a step that injects one fault."""
+    return {"name": name, "scenario": fault_type, "durationSeconds": seconds, "parameters": parameters}
+
+
+def _calls(plan: ServicePlan, dependency: Dependency) -> Json:
+    """Return the parameters with which a fault selects the service's calls to a dependency."""
+    return {"service": plan.service.name, "dependency": dependency.name}
+
+
+def _outage_seconds(plan: ServicePlan) -> int:
+    return plan.outage_seconds or max(plan.step_seconds, OUTAGE_SECONDS)
+
+
+def _slow(plan: ServicePlan, dependency: Dependency) -> Event:
+    parameters = {**_calls(plan, dependency), "delayMs": _DELAY_MS}
+    return Event("is slow", [fault_step("slow", "network_delay", plan.step_seconds, parameters)])
+
+
+def _errors(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    """Return the errors of the dependency's protocol. Unless that is HTTP, they need a consent."""
+    if not dependency.has_error_fault or Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency):
+        return None
+    fault_type, parameters = ERROR_FAULTS[dependency.protocol]
+    if dependency.speaks_http:
+        parameters = {**parameters, SPEAKS_HTTP_PARAMETER: True}
+    step = fault_step("errors", fault_type, plan.step_seconds, {**_calls(plan, dependency), **parameters})
+    consents = [consent for consent in dependency.relevant_consents if consent in plan.consents]
+    return Event("responds with errors", [step], consents)
+
+
+def _short_outage(plan: ServicePlan, dependency: Dependency) -> Event:
+    steps = [
+        fault_step(f"outage {number}", "packet_reject", _SHORT_OUTAGE_SECONDS, _calls(plan, dependency))
+        for number in range(1, _SHORT_OUTAGE_COUNT + 1)
+    ]
+    return Event("is briefly down", steps)
+
+
+def _long_outage(plan: ServicePlan, dependency: Dependency) -> Event:
+    # Only resets show whether a pool reconnects, and only silence shows whether calls have a timeout.
+    calls = _calls(plan, dependency)
+    steps = [
+        fault_step("refuses connections", "packet_reject", _outage_seconds(plan), calls),
+        fault_step("does not respond", "partition", max(plan.step_seconds, _SILENCE_SECONDS), calls),
+    ]
+    return Event("is down", steps)
+
+
+def _restart(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    """Return a restart on the dependency's own node, or in one of its pods. Without a peer, the service's node asks."""
+    if Consent.RESTART_DEPENDENCY not in plan.consents or not dependency.can_be_restarted:
+        return None
+    fault_type = "process_restart"
+    parameters: Json = {"dependency": dependency.name}
+    targets: Json = {"targetNodes": {"count": 1}}
+    if dependency.restart_command:
+        parameters["command"] = list(dependency.restart_command)
+    elif dependency.kind is ServiceKind.WORKLOAD:
+        fault_type = "pod_kill"
+        namespace, _, _ = dependency.name.partition("/")
+        targets = {"targetPods": {"namespace": namespace, "count": 1}}
+    step = fault_step("restarts", fault_type, RESTART_SECONDS, parameters)
+    return Event("restarts", [step], [Consent.RESTART_DEPENDENCY], targets=targets)
+
+
+def _failover(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    """Return a failover that leaves the open connections silent, and with a consent one that leaves them read-only."""
+    if not dependency.has_lasting_connections:
+        return None
+    calls = _calls(plan, dependency)
+    steps = [fault_step("old connections are silent", "dead_connections", _FAILOVER_SECONDS, calls)]
+    consents = []
+    if dependency.protocol in READ_ONLY_FAULTS and Consent.CLOSE_DATABASE_CONNECTIONS in plan.consents:
+        fault_type, error = READ_ONLY_FAULTS[dependency.protocol]
+        parameters = {**calls, "error": error, "onlyOpenConnections": True}
+        steps.append(fault_step("old connections are read-only", fault_type, _FAILOVER_SECONDS, parameters))
+        consents = [consent for consent in dependency.relevant_consents if consent in plan.consents]
+    return Event("fails over", [{**step, "until": "recovered"} for step in steps], consents)
+
+
+def _new_address(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    """Return a change of the dependency's address. Without a name, the service may rightly use a fixed one."""
+    if dependency.host_name is None:
+        return None
+    parameters = {**_calls(plan, dependency), "name": dependency.host_name}
+    step = fault_step("has a new address", "address_change", _FAILOVER_SECONDS, parameters)
+    return Event("moves to a new address", [{**step, "until": "recovered"}])
+
+
+def _dns_failure(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    """Return a failure of all the service's lookups, once for a service. It lasts longer than most caches keep names.
+
+    A name may lead to others that discovery cannot see, as SRV records do. The lookups are refused, since a silent
+    server would only test the timeouts of the system's resolver.
+
+    The fault reaches every dependency, so a plan that covers only some gets none: the user has excluded the others, or
+    has had this event with them.
+    """
+    if not plan.covers_all_links or dependency != plan.first_looked_up:
+        return None
+    parameters = {"service": plan.service.name, "mode": "refused"}
+    step = fault_step("DNS fails", "dns_failure", _outage_seconds(plan), parameters)
+    return Event("and all other names cannot be looked up", [step], affects_all_calls=True, interrupts_service=True)
+
+
+def _start_during_outage(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    """Return a restart of the service while the dependency refuses connections."""
+    if Consent.RESTART_SERVICE not in plan.consents or not plan.can_start_under_fault:
+        return None
+    restart: Json = {"service": plan.service.name}
+    if plan.restart_command:
+        restart["command"] = list(plan.restart_command)
+    faults = [
+        {"type": "packet_reject", "parameters": _calls(plan, dependency)},
+        {"type": "process_restart", "parameters": restart},
+    ]
+    seconds = max(plan.step_seconds, _START_OUTAGE_SECONDS)
+    step = {"name": "starts during an outage", "faults": faults, "durationSeconds": seconds}
+    return Event("is down while it starts", [step], [Consent.RESTART_SERVICE], interrupts_service=True)
+
+
+IDLE_LINK_EVENTS: Final = frozenset({FaultKind.SHORT_OUTAGE})
+"""The events that show something without traffic. Some services exit when an idle connection is closed."""
+EVENT_BUILDERS: Final[Mapping[FaultKind, Callable[[ServicePlan, Dependency], Event | None]]] = {
+    FaultKind.SLOW: _slow,
+    FaultKind.ERRORS: _errors,
+    FaultKind.SHORT_OUTAGE: _short_outage,
+    FaultKind.DOWN: _long_outage,
+    FaultKind.RESTART: _restart,
+    FaultKind.FAILOVER: _failover,
+    FaultKind.NEW_ADDRESS: _new_address,
+    FaultKind.DNS_FAILURE: _dns_failure,
+    FaultKind.START_DURING_OUTAGE: _start_during_outage,
+}

@@ -1,0 +1,64 @@
+"""Says which events a plan leaves out for each dependency, and why. `dependency_events` builds the others."""
+
+from enum import StrEnum
+
+from raftchaos.faults.spec.traffic_access import Consent
+from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
+
+
+class LeftOut(StrEnum):
+    """An event that a dependency does not get, with the reason."""
+
+    EVENTS_WITHOUT_TRAFFIC = "eventsWithoutTraffic"
+    """All but those of `IDLE_LINK_EVENTS`."""
+    ERRORS_OF_UNKNOWN_PROTOCOL = "errorsOfUnknownProtocol"
+    ERRORS_OF_UNSUPPORTED_PROTOCOL = "errorsOfUnsupportedProtocol"
+    ERRORS_WITHOUT_CONSENT = "errorsWithoutConsent"
+    FAILOVER_WITHOUT_CONNECTIONS = "failoverWithoutConnections"
+    RESTART_WITHOUT_CONSENT = "restartWithoutConsent"
+    RESTART_OF_SYSTEM_PROGRAM = "restartOfSystemProgram"
+    RESTART_WITHOUT_SUPERVISOR = "restartWithoutSupervisor"
+    NEW_ADDRESS_WITHOUT_NAME = "newAddressWithoutName"
+    DNS_WITHOUT_LOOKUP = "dnsWithoutLookup"
+    DNS_BESIDE_OTHER_LINKS = "dnsBesideOtherLinks"
+    """The fault would also reach the links that the plan does not cover."""
+    START_WITHOUT_CONSENT = "startWithoutConsent"
+    START_WITHOUT_SUPERVISOR = "startWithoutSupervisor"
+    START_IN_CONTAINER = "startInContainer"
+
+
+def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:
+    """Return one reason for each event that a dependency does not get."""
+    if plan.lacks_traffic(dependency):
+        return {LeftOut.EVENTS_WITHOUT_TRAFFIC}
+    reasons = set()
+    if dependency.protocol is None:
+        reasons.add(LeftOut.ERRORS_OF_UNKNOWN_PROTOCOL)
+    elif not dependency.has_error_fault:
+        reasons.add(LeftOut.ERRORS_OF_UNSUPPORTED_PROTOCOL)
+    elif Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency):
+        reasons.add(LeftOut.ERRORS_WITHOUT_CONSENT)
+    if not dependency.has_lasting_connections:
+        reasons.add(LeftOut.FAILOVER_WITHOUT_CONNECTIONS)
+    if not dependency.can_be_restarted:
+        is_system_program = dependency.is_system_program
+        reasons.add(LeftOut.RESTART_OF_SYSTEM_PROGRAM if is_system_program else LeftOut.RESTART_WITHOUT_SUPERVISOR)
+    elif Consent.RESTART_DEPENDENCY not in plan.consents:
+        reasons.add(LeftOut.RESTART_WITHOUT_CONSENT)
+    if dependency.host_name is None:
+        reasons.add(LeftOut.NEW_ADDRESS_WITHOUT_NAME)
+    if not plan.covers_all_links:
+        reasons.add(LeftOut.DNS_BESIDE_OTHER_LINKS)
+    elif plan.first_looked_up is None:
+        reasons.add(LeftOut.DNS_WITHOUT_LOOKUP)
+    if start_reason := _why_no_start_during_outage(plan):
+        reasons.add(start_reason)
+    return reasons
+
+
+def _why_no_start_during_outage(plan: ServicePlan) -> LeftOut | None:
+    if not plan.can_restart_service:
+        return LeftOut.START_WITHOUT_SUPERVISOR
+    if not plan.can_start_under_fault:
+        return LeftOut.START_IN_CONTAINER
+    return None if Consent.RESTART_SERVICE in plan.consents else LeftOut.START_WITHOUT_CONSENT

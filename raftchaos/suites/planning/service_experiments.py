@@ -1,0 +1,265 @@
+"""Generation of the experiments for a running service, from the links that discovery has found.
+
+Each dependency gets the events of `dependency_events`. While a *required* dependency has a fault, requests may fail,
+but the service must recover, and must not hang while it is down. While an *optional* one has, the service must keep
+working.
+
+An experiment names no host. It affects one instance, which the cluster looks up at its start, and which a `service`
+probe observes. That probe sends nothing, so the user's pages add what it cannot see: answers under TLS, hangs whose
+clients leave early, and an instance to which a load balancer no longer sends requests. For the last, the pages are also
+requested from the instance itself if it answers on loopback.
+"""
+
+import hashlib
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
+
+from raftchaos.common import limits
+from raftchaos.common.network.address import is_loopback
+from raftchaos.common.schema.names import sanitize_name
+from raftchaos.experiments.cells import CellPosition, FaultKind
+from raftchaos.experiments.resolved import SERVICE_RECOVERY_TIMEOUT_SECONDS, seed_of_name
+from raftchaos.experiments.spec.documents import API_VERSION
+from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
+from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceLink, ServiceMap
+from raftchaos.faults.spec.traffic_access import Consent
+from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
+from raftchaos.onboarding.http_request import Json
+from raftchaos.probes.catalog import service
+from raftchaos.probes.spec.application import EVERY_REQUEST
+from raftchaos.suites.planning.dependency_events import EVENT_BUILDERS, IDLE_LINK_EVENTS, Event, fault_step
+from raftchaos.suites.planning.service_plan import ERROR_FAULTS, Dependency, ServicePlan
+from raftchaos.suites.planning.system_programs import is_system_program
+
+_HANG_SECONDS: Final = 10
+"""The time after which a request without a response counts as hanging."""
+_HANG_PROBE: Final = "no hang"
+_DIGEST_LENGTH: Final = 6
+_FILE_NUMBERS: Final = {
+    FaultKind.SLOW: 1,
+    FaultKind.SHORT_OUTAGE: 1,
+    FaultKind.DOWN: 2,
+    FaultKind.ERRORS: 3,
+    FaultKind.RESTART: 5,
+    FaultKind.FAILOVER: 6,
+    FaultKind.NEW_ADDRESS: 7,
+    FaultKind.DNS_FAILURE: 8,
+    FaultKind.START_DURING_OUTAGE: 9,
+}
+"""The numbers with which the files begin. They never change, so that `init --force` replaces the earlier files."""
+_INSTANCE_FILE_NUMBER: Final = 4
+
+
+class PlannedExperiment(NamedTuple):
+    """An experiment, and its place in the table of `raftchaos run`."""
+
+    position: CellPosition
+    document: Json
+
+    @property
+    def name(self) -> str:
+        """The name of the experiment."""
+        name: str = self.document["metadata"]["name"]
+        return name
+
+    @property
+    def file_name(self) -> str:
+        """The name of its file. A folder runs in alphabetical order, so the number puts the mildest faults first."""
+        number = _INSTANCE_FILE_NUMBER if self.position.dependency is None else _FILE_NUMBERS[self.position.fault]
+        return f"{number}-{self.name}.yaml"
+
+
+def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[Dependency]:
+    """Return the servers that a service calls, sorted by name, without itself and those that are down already.
+
+    A server behind a proxy of raftchaos is left out too, because the service's packets go to the proxy.
+    """
+    links_by_name: dict[str, list[ServiceLink]] = {}
+    for link in service_map.links_from(service.name):
+        is_other_server = link.dependency not in (service.name, OWN_SERVICE) and link.proxy is None
+        if is_other_server and link.dependency_kind is not DependencyKind.NOT_LISTENING:
+            links_by_name.setdefault(link.dependency, []).append(link)
+    dependencies = []
+    for name, links in sorted(links_by_name.items()):
+        main_link = max(links, key=lambda link: (link.protocol in ERROR_FAULTS, link.open_connections))
+        # A redirect covers all ports of a dependency.
+        speaks_http = all(link.protocol == "http" for link in links)
+        servers = [server for server in service_map.services if server.name == name]
+        dependencies.append(
+            Dependency(
+                name=name,
+                protocol=main_link.protocol,
+                node=min(main_link.nodes),
+                speaks_http=speaks_http,
+                server_nodes=main_link.dependency_nodes,
+                has_lasting_connections=any(link.has_lasting_connections for link in links),
+                is_idle=all(link.is_idle for link in links),
+                kind=servers[0].kind if servers else None,
+                is_system_program=any(map(is_system_program, servers)),
+                host_name=min((host_name for link in links for host_name in link.host_names), default=None),
+                is_looked_up=any(link.host_names for link in links),
+            )
+        )
+    return dependencies
+
+
+def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
+    """Yield an experiment for each event that applies to a dependency, and one that cuts off an instance."""
+    for dependency in plan.dependencies:
+        for fault, build_event in EVENT_BUILDERS.items():
+            if plan.lacks_traffic(dependency) and fault not in IDLE_LINK_EVENTS:
+                continue
+            if event := build_event(plan, dependency):
+                yield _dependency_experiment(plan, dependency, fault, event)
+    if can_cut_off_instance(plan.service) and not plan.is_addition:
+        yield _instance_experiment(plan)
+
+
+def with_restart_opt_in(plan: ServicePlan, experiment: PlannedExperiment) -> PlannedExperiment:
+    """Return an experiment after which a run may restart a broken service, if the user has opted in to that.
+
+    A folder without a `suite.yaml` has no other place for this opt-in, and may hold other services that lack it.
+    """
+    if Consent.RESTART_SERVICE not in plan.consents or not plan.can_restart_service:
+        return experiment
+    spec = experiment.document["spec"]
+    safety = spec.get("safety", {})
+    allowed = list(dict.fromkeys([*safety.get("allow", ()), Consent.RESTART_SERVICE.value]))
+    document = {**experiment.document, "spec": {**spec, "safety": {**safety, "allow": allowed}}}
+    return experiment._replace(document=document)
+
+
+def can_cut_off_instance(service: MappedService) -> bool:
+    """Return whether one instance can be cut off while another keeps running."""
+    has_selectable_instances = service.kind in (ServiceKind.WORKLOAD, ServiceKind.COMPOSE)
+    return len(service.instances if has_selectable_instances else service.nodes) > 1
+
+
+def _dependency_experiment(
+    plan: ServicePlan, dependency: Dependency, fault: FaultKind, event: Event
+) -> PlannedExperiment:
+    observed = {"service": plan.service.name}
+    if not event.affects_all_calls:
+        observed["dependency"] = dependency.name
+    must_keep_working = dependency.is_optional and not event.interrupts_service
+    probes = _probes(plan, observed, must_keep_working=must_keep_working)
+    extra_fields: Json = {}
+    if fault is FaultKind.DOWN and plan.has_application and not dependency.is_optional:
+        probes.append(_hang_probe(plan))
+        # A check that hangs delays the next, so there are too few of them for the probe's own statistics.
+        extra_fields["assertions"] = [{"probe": _HANG_PROBE, "minSuccessRate": 1}]
+    if event.consents:
+        extra_fields["safety"] = {"allow": [consent.value for consent in event.consents]}
+    expectation = "keep working while" if must_keep_working else "recover if"
+    spec = {
+        "description": f"Does {plan.service.name} {expectation} {dependency.name} {event.situation}?",
+        **_common_fields(plan, dependency.node, dependency.server_nodes),
+        "steadyState": probes,
+        "steps": list(event.steps),
+        **extra_fields,
+    }
+    if event.targets is not None:
+        spec = _with_other_targets(spec, event.targets)
+    return _experiment(plan, CellPosition(plan.service.name, dependency.name, fault), spec)
+
+
+def _with_other_targets(spec: Json, targets: Json) -> Json:
+    """Return a spec with other targets, whose probes still observe an instance of the service.
+
+    Without `from`, a probe or a load of a loopback address runs beside the `service` probe.
+    """
+    probes = [
+        {**probe, "from": "one"} if probe.get("type") == service.PROBE.type else _without(probe, "from")
+        for probe in spec["steadyState"]
+    ]
+    other_fields = _without(spec, "targetNodes", "targetPods")
+    if "load" in spec:
+        other_fields["load"] = [_without(load, "from") for load in spec["load"]]
+    return {"description": spec["description"], **targets, **other_fields, "steadyState": probes}
+
+
+def _without(fields: Json, *keys: str) -> Json:
+    return {key: value for key, value in fields.items() if key not in keys}
+
+
+def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:
+    node = plan.service.nodes[0]
+    instance = next(instance for instance in plan.service.instances if instance.node == node)
+    container = instance.container if plan.service.kind is ServiceKind.COMPOSE else None
+    selection = {"service": container or plan.service.name}
+    spec = {
+        "description": f"Does {plan.service.name} recover after one of its instances is cut off?",
+        **_common_fields(plan, node),
+        "steadyState": _probes(plan, selection, must_keep_working=False),
+        "steps": [fault_step("cut off", "partition", plan.step_seconds, selection)],
+    }
+    return _experiment(plan, CellPosition(plan.service.name, None, FaultKind.DOWN), spec)
+
+
+def _common_fields(plan: ServicePlan, node: str, server_nodes: Sequence[str] = ()) -> Json:
+    fields: Json = {"targetNodes": {"count": 1}}
+    if plan.service.kind is ServiceKind.WORKLOAD:
+        namespace, _, _ = plan.service.name.partition("/")
+        fields = {"targetPods": {"namespace": namespace, "count": 1}}
+    elif len(plan.service.nodes) > 1:
+        fields["seed"] = seed_of_name(plan.service.name)  # All of its experiments then choose the same node.
+    # A dependency on a reserved node is found only by the experiments of its environment.
+    if reserved_node := next((name for name in (node, *server_nodes) if name in plan.environments), None):
+        fields["environment"] = plan.environments[reserved_node]
+    if plan.has_application:
+        fields["application"] = f"../{APPLICATION_FILE_NAME}"
+    if plan.audit_load is not None:
+        calls_loopback = is_loopback(urlsplit(plan.audit_load["url"]).hostname or "")
+        fields["load"] = [{**plan.audit_load, "from": "targets"} if calls_loopback else plan.audit_load]
+    fields["recoveryTimeoutSeconds"] = SERVICE_RECOVERY_TIMEOUT_SECONDS
+    return fields
+
+
+def _probes(plan: ServicePlan, observed: Json, *, must_keep_working: bool) -> list[Json]:
+    """Return the steady state, beginning with the `service` probe, whose parameters are `observed`."""
+    # The space keeps the name apart from those of the application's requests.
+    name = f"service {sanitize_name(plan.service.name)}"[: limits.MAX_NAME_LENGTH].strip()
+    probes: list[Json] = [{"name": name, "type": service.PROBE.type, "parameters": observed}]
+    probes += [{"objective": objective} for objective in plan.objectives]
+    if plan.has_application:
+        probes.append({"request": EVERY_REQUEST})
+    if plan.instance_parameters is not None:
+        probes.append({"name": "instance", **_instance_requests(plan)})
+    return probes if must_keep_working else [{**probe, "during": ["before", "after"]} for probe in probes]
+
+
+def _instance_requests(plan: ServicePlan) -> Json:
+    """Return the fields of a probe that sends every request to the affected instance, or else to the service."""
+    if plan.instance_parameters is None:
+        return {"request": EVERY_REQUEST}
+    return {"request": EVERY_REQUEST, "from": "targets", "parameters": plan.instance_parameters}
+
+
+def _hang_probe(plan: ServicePlan) -> Json:
+    """Return a probe that accepts an error, but not a request that hangs."""
+    return {
+        "name": _HANG_PROBE,
+        **_instance_requests(plan),
+        "expect": {"allowErrors": True, "maxLatencyMs": None},
+        "timeoutSeconds": _HANG_SECONDS,
+        "during": ["before", "chaos"],
+    }
+
+
+def _experiment(plan: ServicePlan, position: CellPosition, spec: Json) -> PlannedExperiment:
+    metadata = {"name": _experiment_name(plan, position), "annotations": position.to_annotations()}
+    document = {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", "metadata": metadata, "spec": spec}
+    return PlannedExperiment(position, document)
+
+
+def _experiment_name(plan: ServicePlan, position: CellPosition) -> str:
+    """Return a name such as shop-redis-slow. A digest keeps it unique if it is shortened, or resembles another."""
+    subject = f"{position.service} {position.dependency or 'instance'}"
+    stem = sanitize_name(subject)
+    suffix = "-cut-off" if position.dependency is None else f"-{position.fault}"
+    dependencies = {*plan.other_dependencies, *(dependency.name for dependency in plan.dependencies)}
+    stems = [sanitize_name(f"{position.service} {dependency}") for dependency in dependencies]
+    if stems.count(stem) > 1 or len(stem + suffix) > limits.MAX_NAME_LENGTH:
+        suffix = f"-{hashlib.sha256(subject.encode()).hexdigest()[:_DIGEST_LENGTH]}{suffix}"
+    return sanitize_name(stem[: limits.MAX_NAME_LENGTH - len(suffix)] + suffix)

@@ -1,0 +1,78 @@
+"""The few words in each cell of the result matrix. A pass and a failure never have the same label."""
+
+import re
+from typing import Final
+
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cells import CellOutcome, CellStatus, Harm, MatrixCell, PastResult
+
+ACCEPTED_MARK: Final = "~"
+CHANGED_MARK: Final = "*"
+FAILED_MARK: Final = "✗"
+_OUTCOME_LABELS: Final = {
+    CellOutcome.SURVIVED: "survived",
+    CellOutcome.DEGRADED: "recovered",
+    CellOutcome.RESUMED: "resumed",
+    CellOutcome.NOT_RECOVERED: "did not recover",
+    CellOutcome.UNKNOWN: "inconclusive",
+    CellOutcome.NOT_APPLICABLE: "does not apply",
+    CellOutcome.NOT_TESTED: "not run",
+}
+"""The labels of the cells that have not failed."""
+_HARM_LABELS: Final = {
+    Harm.STAYED_BROKEN: "did not recover",
+    Harm.LOST_WRITES: "failed audit",
+    Harm.STUCK_UNDER_FAULT: "did not recover",
+    Harm.CRASHED: "crashed",
+    Harm.RECOVERED_LATE: "slow recovery",
+    Harm.OTHER_ROUTES: "hit other routes",
+    Harm.HUNG: "hung",
+    Harm.OTHER: "failed",
+}
+
+
+def cell_label(cell: MatrixCell) -> str:
+    """Return what happened in a cell, with marks if it has failed or changed."""
+    label = describe_outcome(cell)
+    if cell.has_changed:
+        label += CHANGED_MARK
+    if cell.status is CellStatus.ACCEPTED:
+        return f"{ACCEPTED_MARK} {label}"
+    return f"{FAILED_MARK} {label}" if cell.status is CellStatus.FAILED else label
+
+
+def describe_outcome(cell: MatrixCell) -> str:
+    """Return the outcome of a cell with what qualifies it, such as "recovered, restarted (65 s), 14 errors"."""
+    label = outcome_words(cell)
+    if cell.harm is not None and cell.outcome is CellOutcome.UNKNOWN:
+        label += ", recovery unknown"
+    if cell.restarts and cell.harm is not Harm.CRASHED:
+        label += ", restarted"
+    if cell.outage_seconds is not None:
+        label += f" ({cell.outage_seconds:g} s)"
+    # The errors of a service that has survived are its usual ones.
+    if cell.requests is not None and cell.outcome is not CellOutcome.SURVIVED:
+        if cell.requests.failed:
+            label += ", 1 error" if cell.requests.failed == 1 else f", {cell.requests.failed} errors"
+        if cell.requests.late:
+            label += f", {cell.requests.late} late"
+    return label
+
+
+def outcome_words(cell: MatrixCell) -> str:
+    """Return the words with which the label of a cell begins."""
+    if cell.status is CellStatus.GONE:
+        return "gone"
+    return _OUTCOME_LABELS[cell.outcome] if cell.harm is None else _HARM_LABELS[cell.harm]
+
+
+def past_words(result: PastResult) -> str:
+    """Return the words for an earlier result. The harm of its failure was not kept."""
+    if result.verdict is Verdict.FAILED and result.outcome is not CellOutcome.NOT_RECOVERED:
+        return _HARM_LABELS[Harm.OTHER]
+    return _OUTCOME_LABELS[result.outcome]
+
+
+def with_unbreakable_parts(label: str) -> str:
+    """Return a label in which no line can break between a number and its unit, or after a mark."""
+    return re.sub(rf"(?<=[\d{FAILED_MARK}{ACCEPTED_MARK}]) ", "\N{NO-BREAK SPACE}", label)

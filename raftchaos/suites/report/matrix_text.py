@@ -1,0 +1,203 @@
+"""The wording of the result matrix, which the command line and all formats of reports share."""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple, assert_never
+
+from raftchaos.common.text import format_names
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, CellStatus, FaultKind, MatrixCell
+from raftchaos.reports import fixes
+from raftchaos.suites.report.history_text import status_notes
+from raftchaos.suites.report.labels import CHANGED_MARK, cell_label, outcome_words
+from raftchaos.verdicts.wording.service_sentences import describe_requests
+
+TITLE: Final = "Dependencies against faults"
+EVENT_LABELS: Final = {
+    FaultKind.SLOW: "slow",
+    FaultKind.ERRORS: "errors",
+    FaultKind.SHORT_OUTAGE: "short outage",
+    FaultKind.DOWN: "long outage",
+    FaultKind.RESTART: "restart",
+    FaultKind.FAILOVER: "failover",
+    FaultKind.NEW_ADDRESS: "new address",
+    FaultKind.DNS_FAILURE: "DNS fails",
+    FaultKind.START_DURING_OUTAGE: "start during outage",
+}
+NO_EXPERIMENT: Final = "-"
+"""The label of an event that `init` or the user has left out."""
+_INSTANCE_LABEL: Final = "one instance"
+_CUT_OFF_LABEL: Final = "cut off"
+"""The event at a service's own instance. Its position has the fault of the long outage, which it does not resemble."""
+_FAILOVER_ADVICE: Final = (
+    "Give the load balancer a short timeout for connecting, and let it try another instance. In nginx, these are "
+    "`proxy_connect_timeout` and `proxy_next_upstream`."
+)
+_EXPLANATIONS: Final[Mapping[CellFinding | None, str]] = {
+    CellFinding.SLOW_FAILOVER: "checks failed or were too slow, although other instances were running",
+    CellFinding.NO_OPEN_CONNECTION: "no connection was open when the failover began",
+    CellFinding.NOT_OBSERVED: "all checks passed, but nothing shows that their requests met the fault",
+}
+"""The explanations of the findings that the experiment's own verdict does not mention."""
+
+
+class Remark(NamedTuple):
+    """The description of one cell, with its advice."""
+
+    subject: str
+    text: str
+    advice: str
+
+
+class MatrixTable(NamedTuple):
+    """The table in plain text. Each row begins with its name."""
+
+    headers: list[str]
+    rows: list[list[str]]
+    statuses: list[list[CellStatus | None]]
+    """The status for each text of `rows`, or None where that is no cell."""
+    notes: list[str]
+    """Sentences that belong below the table."""
+
+
+def build_table(cells: Sequence[MatrixCell]) -> MatrixTable:
+    """Return a row for each dependency and then for the service's own instance, and a column for each event."""
+    subjects = {(cell.position.service, cell.position.dependency) for cell in cells}
+    present_events = {event_label(cell.position) for cell in cells}
+    events = [event for event in (*EVENT_LABELS.values(), _CUT_OFF_LABEL) if event in present_events]
+    cells_at = defaultdict(list)
+    for cell in cells:
+        cells_at[cell.position.service, cell.position.dependency, event_label(cell.position)].append(cell)
+    rows = []
+    statuses = []
+    for service, dependency in sorted(subjects, key=lambda subject: (subject[0], subject[1] is None, subject[1])):
+        places = [cells_at[service, dependency, event] for event in events]
+        labels = [_place_label(place, dependency, event) for place, event in zip(places, events, strict=True)]
+        rows.append([_row_name(service, dependency), *labels])
+        statuses.append([None, *map(_most_urgent_status, places)])
+    has_gaps = any(NO_EXPERIMENT in row for row in rows)
+    return MatrixTable(["dependency", *events], rows, statuses, _notes(cells, has_gaps=has_gaps))
+
+
+def event_label(position: CellPosition) -> str:
+    """Return the name of a cell's column."""
+    is_cut_off = position.dependency is None and position.fault is FaultKind.DOWN
+    return _CUT_OFF_LABEL if is_cut_off else EVENT_LABELS[position.fault]
+
+
+def _place_label(cells: Sequence[MatrixCell], dependency: str | None, event: str) -> str:
+    """Return the text at a place in the table. It is blank where no experiment is to be expected."""
+    if cells:
+        return "; ".join(map(cell_label, cells))
+    return "" if dependency is None or event == _CUT_OFF_LABEL else NO_EXPERIMENT
+
+
+def _row_name(service: str, dependency: str | None) -> str:
+    return f"{service}: {_INSTANCE_LABEL}" if dependency is None else f"{service} → {dependency}"
+
+
+def _most_urgent_status(cells: Sequence[MatrixCell]) -> CellStatus | None:
+    """Return the status of a place in the table, which several experiments may share."""
+    return min((cell.status for cell in cells), key=list(CellStatus).index, default=None)
+
+
+def cell_subject(position: CellPosition) -> str:
+    """Return the row and the column of a cell, such as "shop → redis, short outage"."""
+    return f"{_row_name(position.service, position.dependency)}, {event_label(position)}"
+
+
+def _list_cells(cells: Sequence[MatrixCell]) -> str:
+    return "; ".join(cell_subject(cell.position) for cell in cells)
+
+
+def _notes(cells: Sequence[MatrixCell], *, has_gaps: bool) -> list[str]:
+    notes = ["Only the requests and the work that occurred meanwhile were judged."]
+    if any(cell.requests is not None and cell.requests.bad for cell in cells):
+        notes[0] += " The counts are of the requests that failed or were late."
+    if any(cell.has_changed for cell in cells):
+        notes.append(f"A {CHANGED_MARK} marks a cell that has changed.")
+    notes += status_notes(cells)
+    if has_gaps:
+        notes.append(
+            f"A {NO_EXPERIMENT} was not tested, because it has no experiment. `init` says why it leaves one out."
+        )
+    if workers := sorted({cell.position.service for cell in cells if cell.has_unchecked_work}):
+        notes.append(
+            f"Not checked: whether {format_names(workers)} lost jobs. Traffic shows only that the work went on. "
+            f"To check it, repeat init with --force {fixes.AUDIT_EXAMPLE}."
+        )
+    for cell in cells:
+        if cell.inapplicable_step is not None:
+            notes.append(f"Not checked at {cell_subject(cell.position)}: {cell.inapplicable_step}.")
+    if hidden := [cell for cell in cells if cell.finding is CellFinding.ONLY_INSTANCE_DEGRADED]:
+        notes.append(f"The instance with the fault degraded, but the service's URLs did not: {_list_cells(hidden)}.")
+    if redirected := [cell for cell in cells if cell.has_redirect_errors]:
+        notes.append(
+            "Checks failed while connections were moved to or from the proxy, which did not count: "
+            f"{_list_cells(redirected)}."
+        )
+    return notes
+
+
+def remarks(cells: Sequence[MatrixCell]) -> list[Remark]:
+    """Return a remark on each cell that calls for action, beginning with the failures."""
+    ordered_cells = sorted(cells, key=lambda cell: cell.verdict is not Verdict.FAILED)
+    return [remark for remark in map(remark_on, ordered_cells) if remark is not None]
+
+
+def remark_on(cell: MatrixCell) -> Remark | None:
+    """Return what happened in a cell and what to do, or None if it calls for no action.
+
+    The text begins with the outcome. The table may wrap that, but here it shares a line with the cell's subject.
+    """
+    advice = _advice(cell)
+    if advice is None:
+        return None
+    if cell.position.fault is FaultKind.NEW_ADDRESS and cell.outcome is CellOutcome.NOT_RECOVERED:
+        advice += f" {fixes.resolve_again(cell.position.dependency or 'the dependency')}"
+    explanation = _EXPLANATIONS.get(cell.finding, cell.explanation)
+    outcome = outcome_words(cell) if explanation is None else f"{outcome_words(cell)}: {explanation}"
+    is_broken = cell.outcome is CellOutcome.NOT_RECOVERED
+    sentences = (f"{outcome}.", describe_requests(cell.requests, is_broken=is_broken, are_own=cell.are_own_requests))
+    return Remark(cell_subject(cell.position), " ".join(filter(None, sentences)), advice)
+
+
+def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for each finding
+    service = cell.position.service
+    dependency = cell.position.dependency or "each dependency"
+    fix = cell.advice
+    match cell.finding:
+        case None | CellFinding.ONLY_INSTANCE_DEGRADED:
+            return None
+        case CellFinding.STAYED_BROKEN:
+            place = f" on {format_names(cell.nodes)}" if cell.nodes else ""
+            return f"Restart {service}{place} now. {fix or fixes.restore_state(dependency)}"
+        case CellFinding.STUCK_UNDER_FAULT:
+            return fix or fixes.leave_old_connections(dependency)
+        case CellFinding.RESTARTED:
+            return fix or fixes.keep_running(dependency)
+        case CellFinding.RECOVERED_LATE:
+            return fix or f"{fixes.recover_sooner()} If this time is acceptable, raise `recoveryTimeoutSeconds`."
+        case CellFinding.LOST_WRITES:
+            return fixes.keep_jobs(dependency)
+        case CellFinding.UNHEALTHY_BEFORE:
+            check = f"If it is healthy, correct the `steadyState` of {cell.experiment}."
+            return fix or f"Repair or restart {service}. {check}"
+        case CellFinding.DEPENDENCY_AVOIDED:
+            return fix
+        case CellFinding.DEPENDENCY_STAYED_DOWN:
+            return f"Check now that {dependency} is running, and start it if it is not. Then check {service}."
+        case CellFinding.SLOW_BEFORE:
+            return "Repeat the experiment when the service is less busy, or raise the `maxLatencyMs` of the request."
+        case CellFinding.NOT_OBSERVED:
+            return f"Add a `service` probe to {cell.experiment}, or repeat `raftchaos init` with --force."
+        case CellFinding.NO_OPEN_CONNECTION:
+            return f"If {service} connects for each call, delete {cell.experiment}. Otherwise repeat it under load."
+        case CellFinding.INCONCLUSIVE | CellFinding.MAY_HAVE_STOPPED:
+            return fix or f"`raftchaos report {cell.task}` shows the evidence, and what to change."
+        case CellFinding.SLOW_FAILOVER:
+            return _FAILOVER_ADVICE
+        case CellFinding.REQUESTS_FAILED:
+            return fix or (_FAILOVER_ADVICE if cell.position.dependency is None else fixes.add_fallback(dependency))
+        case _:
+            assert_never(cell.finding)

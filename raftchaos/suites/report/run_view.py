@@ -1,0 +1,141 @@
+"""The one view of a suite run, which the command line, the console, the notifiers and the reports render."""
+
+from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteProgress, SuiteRunRow, SuiteRunView
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun
+from raftchaos.experiments.suites import SuiteRunStatus
+from raftchaos.suites.report.summary import summarize
+from raftchaos.suites.runs.order import next_attempt, overlapping_task, pending_entries
+from raftchaos.suites.runs.outcome import is_result_outdated, run_cells, run_counts
+
+
+def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
+    """Return the view of an unfinished or a finished run."""
+    cells = run_cells(run)
+    names_with_cells = {cell.experiment for cell in cells}
+    comparison = run.comparison or Comparison()
+    earlier_runs = _earlier_rows(state, run)
+    kept_entries = [entry for entry in run.entries if entry.result is not None and entry.attempts == 0]
+    return SuiteRunView(
+        id=run.id,
+        suite=run.name,
+        status=run.status,
+        stop_reason=run.stop_reason,
+        submitted_ms=run.submitted_ms,
+        ended_ms=run.ended_ms,
+        counts=run_counts(run),
+        exit_code=None if run.outcome is None else run.outcome.exit_code,
+        submitted_by=run.owner,
+        is_scheduled=run.is_scheduled,
+        is_attended=run.options.is_attended,
+        window_ends_ms=run.window_ends_ms,
+        progress=_progress(state, run, now_ms) if run.outcome is None else None,
+        summary=summarize(_row(run), cells, earlier_runs),
+        has_details=bool(run.entries),
+        cells=tuple(cells),
+        other_experiments=tuple(_other(entry) for entry in run.entries if entry.experiment not in names_with_cells),
+        restarts=_restarts(run),
+        is_compared=run.comparison is not None,
+        covers_system=run.covers_system,
+        untested=comparison.untested,
+        gone=comparison.gone,
+        resumed_run=run.resumed_run,
+        kept_count=sum(not is_result_outdated(run, entry) for entry in kept_entries),
+        earlier_runs=earlier_runs,
+    )
+
+
+def run_rows(state: ClusterState, suite: str | None = None) -> tuple[SuiteRunRow, ...]:
+    """Return the kept and the unfinished runs of one suite or of all, newest first."""
+    runs = (*state.finished_suite_runs.values(), *state.suite_runs.values())
+    return tuple(_row(run) for run in reversed(runs) if suite in (None, run.name))
+
+
+def _row(run: SuiteRun) -> SuiteRunRow:
+    return SuiteRunRow(
+        id=run.id,
+        suite=run.name,
+        status=run.status,
+        stop_reason=run.stop_reason,
+        submitted_ms=run.submitted_ms,
+        ended_ms=run.ended_ms,
+        counts=run_counts(run),
+        exit_code=None if run.outcome is None else run.outcome.exit_code,
+    )
+
+
+def _earlier_rows(state: ClusterState, run: SuiteRun) -> tuple[SuiteRunRow, ...]:
+    earlier_runs = []
+    for other in state.finished_suite_runs.values():
+        if other.id == run.id:
+            break
+        if other.name == run.name:
+            earlier_runs.append(other)
+    resumed_ids = {other.resumed_run for other in (*earlier_runs, run)}
+    return tuple(_row(other) for other in earlier_runs if other.id not in resumed_ids)
+
+
+def _other(entry: SuiteEntry) -> OtherExperiment:
+    result = entry.result
+    return OtherExperiment(
+        experiment=entry.experiment,
+        task=None if result is None else result.task,
+        exit_code=None if result is None else result.exit_code,
+        error=entry.refusal,
+    )
+
+
+def _restarts(run: SuiteRun) -> tuple[RestartView, ...]:
+    return tuple(
+        RestartView(
+            service=entry.cell.service,
+            experiment=entry.experiment,
+            task=restart.task,
+            has_succeeded=restart.has_succeeded,
+            error=restart.refusal,
+        )
+        for entry in run.entries
+        for restart in entry.restarts
+        if entry.cell is not None
+    )
+
+
+def _progress(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteProgress:
+    total = len(run.entries)
+    if run.began_ms is None:
+        first_id = next(iter(state.suite_runs), run.id)
+        waiting_for_run = None if first_id == run.id else first_id
+        return SuiteProgress(done=0, total=total, remaining_seconds=None, waiting_for_run=waiting_for_run)
+    attempt = run.current
+    current_entry = None if attempt is None else run.entry(attempt.experiment)
+    tested_entry = None if attempt is None or attempt.is_restart else current_entry
+    pending = [entry for entry in pending_entries(run) if entry is not tested_entry]
+    is_repetition = tested_entry is not None and tested_entry.attempts > 1
+    open_count = sum(entry.attempts == 0 for entry in pending) + (tested_entry is not None and not is_repetition)
+    return SuiteProgress(
+        done=total - open_count,
+        total=total,
+        remaining_seconds=_remaining_ms(state, run, tested_entry, pending, now_ms) // 1000,
+        task=run.current_task,
+        experiment=None if attempt is None else attempt.experiment,
+        is_repetition=is_repetition,
+        restarted_service=current_entry.broken_service if current_entry and tested_entry is None else None,
+        waiting_for_task=_awaited_task(state, run, now_ms),
+    )
+
+
+def _remaining_ms(
+    state: ClusterState, run: SuiteRun, tested_entry: SuiteEntry | None, pending: list[SuiteEntry], now_ms: int
+) -> int:
+    remaining_ms = 0 if run.stop_reason is not None else sum(entry.history.expected_ms for entry in pending)
+    if tested_entry is not None and (task := state.tasks.get(run.current_task or "")):
+        remaining_ms += max(tested_entry.history.expected_ms - (now_ms - task.submitted_ms), 0)
+    return remaining_ms if run.window_ends_ms is None else min(remaining_ms, max(run.window_ends_ms - now_ms, 0))
+
+
+def _awaited_task(state: ClusterState, run: SuiteRun, now_ms: int) -> str | None:
+    if run.status is not SuiteRunStatus.RUNNING or run.current is not None:
+        return None
+    attempt = next_attempt(run, now_ms)
+    entry = None if attempt is None else run.entry(attempt.experiment)
+    return None if entry is None else overlapping_task(state, entry)

@@ -1,0 +1,184 @@
+"""The wording of a suite run's summary, which the command line, the reports and the notifiers share."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from raftchaos.client.messages.suite_summary import CellChange, RankedFailure, TrendPoint
+from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteRunView
+from raftchaos.common.errors import RevertFailed
+from raftchaos.common.text import format_names
+from raftchaos.common.verdict import EXIT_CODES, Verdict
+from raftchaos.experiments.suites import StopReason, SuiteCounts, SystemPart
+from raftchaos.reports.text import count_of
+from raftchaos.suites.report.matrix_text import Remark, cell_subject, remarks
+
+CHANGES_TITLE: Final = "What has changed"
+GAPS_TITLE: Final = "Untested and gone"
+FAILURES_TITLE: Final = "Failures, the most harmful first"
+REMARKS_TITLE: Final = "Other cells to look at"
+FAULT_LEFT: Final = "A fault of this run may still be active. Run `raftchaos fault list`."
+_MAX_TREND_POINTS: Final = 8
+"""About as many shares as fit on one line of a terminal."""
+_STOP_CLAUSES: Final = {
+    StopReason.CANCELLED: "it was cancelled",
+    StopReason.HALTED: "the cluster was halted",
+    StopReason.FROZEN: "a freeze began",
+    StopReason.OUT_OF_TIME: "its time window was used up",
+    StopReason.ABANDONED: "the command that attended it had ended",
+    StopReason.TOKEN_INVALID: "the token of its owner was no longer valid",
+    StopReason.RESTORED: "the cluster was restored from a backup",
+}
+
+
+def run_verdict(exit_code: int | None) -> Verdict:
+    """Return the verdict that stands for the exit code of a run, which is None until the run has finished."""
+    verdicts = {EXIT_CODES[verdict]: verdict for verdict in (Verdict.PASSED, Verdict.FAILED)}
+    return Verdict.INCONCLUSIVE if exit_code is None else verdicts.get(exit_code, Verdict.INCONCLUSIVE)
+
+
+def run_headline(view: SuiteRunView) -> str:
+    """Return what a report begins with: a run's progress, the reason why it has tested nothing, or its counts."""
+    if view.progress is not None:
+        progress = f"The run has not finished: {view.progress.done} of {view.progress.total} experiments are done."
+        results = _list_counts({"passed": view.counts.passed, **_other_results(view.counts)})
+        return f"{progress} So far, {results}." if results else progress
+    if refusal := _leading_refusal(view):
+        return f"No cell was tested: {refusal}."
+    return headline(view.counts)
+
+
+def _refusals(view: SuiteRunView) -> dict[str, list[str]]:
+    """Return the experiments of the refused cells, by the reason without its full stop."""
+    experiments_by_reason: dict[str, list[str]] = {}
+    for cell in view.cells:
+        if cell.error is not None:
+            experiments_by_reason.setdefault(cell.error.removesuffix("."), []).append(cell.experiment)
+    return experiments_by_reason
+
+
+def _leading_refusal(view: SuiteRunView) -> str | None:
+    """Return the first reason for a refusal in a run that has ended without testing a cell, or else None."""
+    if view.progress is not None or view.counts.tested:
+        return None
+    return next(iter(_refusals(view)), None)
+
+
+def headline(counts: SuiteCounts) -> str:
+    """Return the sentences with the share of a finished run's cells that passed, and the numbers of the others."""
+    if not counts.applicable:
+        return "No cell applies."
+    if not counts.tested:
+        return "No cell was tested."
+    share = format_share(counts.passed, counts.applicable)
+    sentences = [f"{counts.passed} of {count_of(counts.applicable, 'applicable cell')} passed ({share})."]
+    if others := _list_counts({**_other_results(counts), "did not run": counts.not_run}):
+        sentences.append(f"{others}.")
+    if uncounted := _list_counts({"did not apply": counts.not_applicable, "gone": counts.gone}):
+        sentences.append(f"Not counted: {uncounted}.")
+    return " ".join(sentences)
+
+
+def _other_results(counts: SuiteCounts) -> dict[str, int]:
+    return {"failed": counts.failed, "failed as accepted": counts.accepted, "inconclusive": counts.could_not_tell}
+
+
+def _list_counts(counts: dict[str, int]) -> str:
+    return ", ".join(f"{count} {words}" for words, count in counts.items() if count)
+
+
+def format_share(passed: int, applicable: int) -> str:
+    """Format a share as a percentage. It is rounded down, so that only a run without a flaw has 100 %."""
+    return f"{100 * passed // applicable}\N{NO-BREAK SPACE}%"
+
+
+def describe_trend(trend: Sequence[TrendPoint]) -> str | None:
+    """Return a sentence with the shares of the latest runs, or None if there is only one."""
+    points = trend[-_MAX_TREND_POINTS:]
+    if len(points) < 2:
+        return None
+    shares = " → ".join(format_share(point.passed, point.applicable) for point in points)
+    return f"Over the last {len(points)} runs: {shares}."
+
+
+def describe_ending(stop_reason: StopReason | None, exit_code: int | None) -> list[str]:
+    """Return the sentences on a run that has ended early, or has left a fault behind."""
+    sentences = [FAULT_LEFT] if exit_code == RevertFailed.spec.exit_code else []
+    if stop_reason is not None:
+        sentences.append(f"The run ended early, because {_STOP_CLAUSES[stop_reason]}.")
+    return sentences
+
+
+def run_notes(view: SuiteRunView) -> list[str]:
+    """Return what a reader has to know before trusting the counts of a run, besides its `run_headline`."""
+    notes = describe_ending(view.stop_reason, view.exit_code) if view.progress is None else []
+    leading_refusal = _leading_refusal(view)
+    for reason, experiments in _refusals(view).items():
+        if reason != leading_refusal:
+            notes.append(f"{format_names(experiments)} did not run: {reason}.")
+    if not view.has_details:
+        notes.append("The cluster has kept only the counts of this run.")
+    if view.kept_count:
+        notes.append(f"From the run {view.resumed_run}, it has kept {count_of(view.kept_count, 'result')}.")
+    return [*notes, *map(_describe_restart, view.restarts)]
+
+
+def _describe_restart(restart: RestartView) -> str:
+    if restart.has_succeeded:
+        ending = "so it was restarted"
+    elif restart.error is not None:
+        ending = f"and its restart was refused: {restart.error.removesuffix('.')}"
+    else:
+        ending = f"and its restart has not helped (task {restart.task})"
+    return f"{restart.experiment} left {restart.service} broken, {ending}."
+
+
+def describe_gaps(view: SuiteRunView, max_names: int | None = None) -> list[str]:
+    """Return the sentences on the differences between a suite and the running system, with up to `max_names` each."""
+    sentences = []
+    if view.untested:
+        names = _list_parts(view.untested[:max_names], view.counts.untested)
+        command = "raftchaos init --all" if view.covers_system else "raftchaos init"
+        sentences.append(f"Untested: {names}. To add the experiments, repeat `{command}`.")
+    elif view.counts.untested:
+        sentences.append(f"Untested: {view.counts.untested} of the services and links.")
+    if view.gone:
+        names = _list_parts(view.gone[:max_names], len(view.gone))
+        sentences.append(f"Gone: {names}. If that is intended, delete the experiments.")
+    if view.covers_system and view.has_details and view.progress is None and not view.is_compared:
+        sentences.append("The suite was not compared with the running system, so parts of that may be untested.")
+    return sentences
+
+
+def part_name(part: SystemPart) -> str:
+    """Return the name of a service, or that of a link as in the table."""
+    return part.service if part.dependency is None else f"{part.service} → {part.dependency}"
+
+
+def _list_parts(parts: Sequence[SystemPart], total: int) -> str:
+    names = ", ".join(map(part_name, parts))
+    return f"{names} and {total - len(parts)} more" if total > len(parts) else names
+
+
+def change_line(change: CellChange) -> str:
+    """Return a change with the subject of its cell."""
+    return f"{cell_subject(change.position)}: {change.text}."
+
+
+def failure_subject(failure: RankedFailure) -> str:
+    """Return the row and the column of a failure, and whether it is new or accepted."""
+    subject = cell_subject(failure.position)
+    if failure.is_accepted:
+        return f"{subject} (accepted)"
+    return f"{subject} (new)" if failure.is_new else subject
+
+
+def other_remarks(view: SuiteRunView) -> list[Remark]:
+    """Return a remark on each cell that calls for action, although it has not failed."""
+    return remarks([cell for cell in view.cells if cell.harm is None])
+
+
+def describe_other(other: OtherExperiment) -> str:
+    """Return the result of an experiment without a cell, as a clause."""
+    if other.exit_code is not None:
+        return f"{run_verdict(other.exit_code)} (task {other.task})"
+    return "not run" if other.error is None else f"refused: {other.error}"

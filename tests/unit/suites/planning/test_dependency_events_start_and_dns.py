@@ -1,0 +1,79 @@
+"""Tests of when `raftchaos init --service` writes a start during an outage or a failure of DNS."""
+
+import json
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.experiments.cells import FaultKind
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.validation.loader import load_files, resolve
+from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.faults.results.service_map import MappedService, ServiceInstance
+from raftchaos.faults.spec.traffic_access import Consent
+from raftchaos.probes.spec.resolved import ProbePhase
+from raftchaos.suites.planning.service_experiments import plan_experiments
+from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
+
+SHOP = MappedService(
+    name="shop", kind=ServiceKind.UNIT, aliases=(), instances=(ServiceInstance(node="a", addresses=()),)
+)
+CACHE = Dependency("cache", "redis", "a", is_optional=True)
+PLAN = ServicePlan(SHOP, [CACHE], False, consents=frozenset({Consent.RESTART_SERVICE}))
+
+
+def written(plan: ServicePlan, fault: FaultKind) -> dict[str | None, ResolvedOrchestration]:
+    return {
+        experiment.position.dependency: resolve(load_files([("file", json.dumps(experiment.document))]))[0]
+        for experiment in plan_experiments(plan)
+        if experiment.position.fault is fault
+    }
+
+
+def test_even_an_optional_dependency_only_has_to_work_after_the_start() -> None:
+    experiment = written(PLAN, FaultKind.START_DURING_OUTAGE)["cache"]
+    (step,) = experiment.steps
+    assert [fault.type for fault in step.faults] == ["packet_reject", "process_restart"]
+    assert (step.restarted_services, experiment.consents) == ({"shop"}, (Consent.RESTART_SERVICE,))
+    assert all(ProbePhase.CHAOS not in probe.during for probe in experiment.steady_state)
+
+
+@pytest.mark.parametrize(
+    "plan",
+    [
+        PLAN._replace(consents=frozenset({Consent.RESTART_DEPENDENCY})),
+        PLAN._replace(service=replace(SHOP, kind=ServiceKind.PROGRAM)),
+        PLAN._replace(service=replace(SHOP, kind=ServiceKind.CONTAINER)),
+    ],
+)
+def test_a_start_needs_consent_a_supervisor_and_a_network_that_outlasts_it(plan: ServicePlan) -> None:
+    assert not written(plan, FaultKind.START_DURING_OUTAGE)
+
+
+def test_a_program_is_restarted_by_the_command_of_the_user() -> None:
+    plan = PLAN._replace(service=replace(SHOP, kind=ServiceKind.PROGRAM), restart_command=("restart-shop",))
+    _, restart = written(plan, FaultKind.START_DURING_OUTAGE)["cache"].steps[0].faults
+    assert restart.parameters["command"] == ["restart-shop"]
+
+
+def test_dns_fails_once_for_a_service_and_only_if_a_lookup_was_seen() -> None:
+    declared = CACHE._replace(host_name="cache.test")
+    assert not written(PLAN._replace(dependencies=[declared]), FaultKind.DNS_FAILURE)
+    seen = [Dependency(name, "http", "a", is_looked_up=True) for name in ("mail", "payments")]
+    experiments = written(PLAN._replace(dependencies=[declared, *seen]), FaultKind.DNS_FAILURE)
+    assert list(experiments) == ["mail"]
+    # A route that calls another dependency may fail too, and must not count as unrelated.
+    assert [probe.watched_dependency for probe in experiments["mail"].steady_state] == [None]
+
+
+@pytest.mark.parametrize("change", [{"other_dependencies": frozenset({"bank"})}, {"is_addition": True}])
+def test_dns_does_not_fail_for_an_excluded_link_nor_a_second_time(change: dict[str, Any]) -> None:
+    plan = PLAN._replace(dependencies=[Dependency("mail", "http", "a", is_looked_up=True)])
+    assert not written(plan._replace(**change), FaultKind.DNS_FAILURE)
+
+
+def test_dns_fails_although_the_first_link_is_idle() -> None:
+    idle = Dependency("mail", "http", "a", is_looked_up=True, is_idle=True)
+    plan = PLAN._replace(dependencies=[idle, idle._replace(name="payments", is_idle=False)])
+    assert list(written(plan, FaultKind.DNS_FAILURE)) == ["payments"]

@@ -1,0 +1,85 @@
+"""Tests of what the suite runner learns from the running system, and of the restarts that it asks for."""
+
+import msgspec
+from msgspec.structs import replace
+
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.suite_runs import MAX_COMPARISON_BYTES, Comparison, EntryResult, SuiteEntry, SuiteRun
+from raftchaos.common.errors import Busy
+from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.records.record import pack
+from raftchaos.common.schema.api_body import MissingNode
+from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.cells import CellOutcome, CellPosition, FaultKind, MatrixCell
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.suites import ResolvedSuite, SystemPart
+from raftchaos.faults.results.service_map import ServiceMap
+from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.leader.suite_support import compare_with_system, restart_after
+from tests.support.core.state_machine_driver import orchestration, step
+from tests.support.core.suite_cluster import suite_of
+from tests.support.service_maps import map_of_links
+from tests.support.virtual_time import run_virtually
+
+
+def selecting(service: str) -> ResolvedOrchestration:
+    faults = (ResolvedFault("packet_delay", {"service": service, "dependency": "db"}),)
+    return orchestration("parallel", step("one", faults=faults), cell=CellDefinition(service, "db", "slow"))
+
+
+def compare(suite: ResolvedSuite, *answers: ServiceMap | Busy) -> Comparison | None:
+    remaining = list(answers)
+    results = []
+
+    async def read_map(seconds: int) -> ServiceMap:
+        answer = remaining.pop(0)
+        if isinstance(answer, Busy):
+            raise answer
+        return answer
+
+    async def main() -> None:
+        results.append(await compare_with_system(read_map, suite, lambda node: node != "dead"))
+
+    run_virtually(main)
+    return results[0]
+
+
+def test_the_comparison_waits_for_a_busy_node() -> None:
+    comparison = compare(suite_of(selecting("shop"), known=()), Busy("watching"), map_of_links("mail db"))
+    assert comparison == Comparison((SystemPart("mail"),), 1, (SystemPart("shop"),))
+
+
+def test_a_live_node_that_does_not_answer_may_run_something_untested() -> None:
+    suite = suite_of(selecting("shop"), known=())
+    partial_map = replace(map_of_links("shop db"), missing_nodes=(MissingNode("n2", "it is busy"),))
+    assert compare(suite, partial_map) is None
+    assert compare(suite, replace(partial_map, missing_nodes=(MissingNode("dead", "it is down"),))) == Comparison()
+
+
+def test_a_cell_whose_service_is_only_a_label_is_never_gone() -> None:
+    assert compare(suite_of("shop-db-slow")) == Comparison()
+    assert compare(suite_of("shop-db-slow", known=()), map_of_links("sshd db")) == Comparison()
+
+
+def test_a_long_list_is_cut_but_counted() -> None:
+    service_map = map_of_links("shop db", *(f"{'s' * 200}{number} db" for number in range(200)))
+    comparison = compare(suite_of(selecting("shop"), known=()), service_map)
+    assert comparison is not None
+    assert 0 < len(comparison.untested) < comparison.untested_count == 200
+    assert len(pack(comparison)) <= MAX_COMPARISON_BYTES
+
+
+def test_the_suite_of_a_kubernetes_user_names_nothing_in_other_namespaces() -> None:
+    experiment = replace(selecting("shop/web"), impersonation=Impersonation("alice"))
+    comparison = compare(suite_of(experiment, known=()), map_of_links("shop/web db", "shop/cart db", "bank/ledger db"))
+    assert comparison == Comparison((SystemPart("shop/cart"),), 1)
+
+
+def test_a_service_is_restarted_where_it_was_seen_to_break() -> None:
+    experiment = selecting("shop")
+    position = CellPosition("shop", "db", FaultKind.SLOW)
+    cell = MatrixCell(position=position, experiment=experiment.name, outcome=CellOutcome.NOT_RECOVERED, nodes=("n2",))
+    result = EntryResult("task", 0, 1, msgspec.json.encode(cell), broken_service="shop")
+    entry = SuiteEntry(experiment.name, cell=experiment.cell, result=result)
+    restart = restart_after(ClusterState(), SuiteRun("run", "weekly", 0, suite_of(experiment), (entry,)), entry)
+    assert (restart.targets.names, restart.services) == (("n2",), ["shop"])
