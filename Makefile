@@ -78,8 +78,8 @@ coverage: $(READY)
 	PYTEST_ADDOPTS="$$PYTEST_ADDOPTS --cov=raftchaos --cov-report=term:skip-covered --cov-report=html:build/coverage" $(MAKE) test
 
 soak: $(READY)
-	$(PYTEST) -q -n auto --timeout 0 --runs 50 -m simulation tests/unit/experiments/validation/test_generated_documents.py
-	$(PYTEST) -q -n auto --seeds 0-9999 tests/unit/raft/test_safety.py tests/simulation/test_seeds.py
+	$(PYTEST) -q -n auto --timeout 0 --runs 50 -m simulation tests/unit/experiments/validation/test_loader_generated_documents.py
+	$(PYTEST) -q -n auto --seeds 0-9999 tests/unit/raft/test_raft_safety.py tests/simulation/test_seeds.py
 	$(PYTEST) -v --runs 20 tests/system/cluster/test_modes.py -k the_leader_dies
 	RAFTCHAOS_TORTURE_MINUTES=10 $(PYTEST) -q -s tests/system/torture/test_torture.py
 	.ci/run soak

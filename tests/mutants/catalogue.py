@@ -26,38 +26,47 @@ class Mutant:
         return f"raftchaos/{self.function.partition(':')[0].replace('.', '/')}.py"
 
 
-CORE = " ".join(f"unit/cluster/state_machine/test_{part}.py" for part in ("nodes", "submit", "runs", "ends", "random"))
-LEASES = "unit/cluster/leases/test_leases_node.py unit/cluster/leases/test_leases_leader.py"
+CORE = " ".join(
+    f"unit/cluster/state_machine/{file}.py"
+    for file in (
+        "apply/test_nodes",
+        "apply/test_tasks_submit",
+        "apply/test_runs",
+        "apply/test_tasks_ends",
+        "test_machine_random",
+    )
+)
+LEASES = "unit/cluster/leases/test_node_lease.py unit/cluster/leases/test_leader_leases.py"
 SCHEDULES = f"{LEASES} unit/cluster/leases/test_leases_random.py"
 UNCONFIRMED = "unit/cluster/state_machine/test_unconfirmed_faults.py"
 PEERS = "unit/node/agent unit/node/proxies unit/leader"
-FAULTS = "unit/faults/test_executor.py"
-BOUNDS = "unit/faults/test_cgroups.py"
-CORRECTIONS = "unit/raft/test_corrections.py"
-ELECTIONS = "unit/raft/test_elections.py"
-FLOW_CONTROL = "unit/raft/test_flow_control.py"
-PACE = "unit/raft/test_pace.py"
+FAULTS = "unit/faults/runtime/test_executor.py"
+BOUNDS = "unit/faults/machine/test_cgroups.py"
+CORRECTIONS = "unit/raft/protocol/test_corrections.py"
+ELECTIONS = "unit/raft/protocol/test_protocol_elections.py"
+FLOW_CONTROL = "unit/raft/protocol/test_flow_control.py"
+PACE = "unit/raft/protocol/test_pace.py"
 REST = "simulation/test_rest.py"
-STORAGE = "unit/raft/test_wal.py"
-FULL_DISK = "unit/raft/test_full_disk.py"
-RECOVERY = "unit/raft/test_data_loss_recovery.py"
+STORAGE = "unit/raft/storage/test_wal.py"
+FULL_DISK = "unit/raft/protocol/test_full_disk.py"
+RECOVERY = "unit/raft/protocol/test_data_loss_recovery.py"
 TRANSCRIPT = "simulation/test_transcripts.py::test_transcript_reproduces_its_output"
-JUDGED = "unit/verdicts/evaluation/test_steady_state.py unit/verdicts/evaluation/test_traffic_verdicts.py"
-REQUEST_PLANS = "unit/probes/test_http_requests.py"
-SESSIONS = "unit/probes/test_http_session.py"
-BASELINES = "unit/verdicts/evaluation/test_response_baselines.py"
-SHAPES = "unit/probes/test_response_baseline.py"
+JUDGED = "unit/verdicts/evaluation/test_evaluator_steady_state.py unit/verdicts/evaluation/test_evaluator_traffic.py"
+REQUEST_PLANS = "unit/probes/catalog/test_http_requests.py"
+SESSIONS = "unit/probes/http/test_session.py"
+BASELINES = "unit/verdicts/evaluation/baseline/test_responses.py"
+SHAPES = "unit/probes/http/test_response_shape.py"
 REDIRECTS = "unit/leader/planning/test_redirects.py"
 SAFEGUARDS = "system/faults/network/test_safeguards.py"
-SELECTION = "unit/faults/test_selection.py"
+SELECTION = "unit/faults/selection/test_selection.py"
 SCAN_LEASE = "unit/scan/proxies/test_trial_host.py"
 SCAN_SESSION = "unit/scan/proxies/test_session.py"
 SCAN_VERDICT = "unit/scan/results/test_verdict.py"
-FROZEN_COMMAND = "unit/scan/targets/test_frozen_command.py"
+FROZEN_COMMAND = "unit/scan/targets/test_process_frozen.py"
 VOTERS = "unit/cluster/autopilot/test_voters.py"
 FAILED_NODES = "unit/cluster/autopilot/test_failed_nodes.py"
 AUTOPILOT = "simulation/test_autopilot.py"
-SUITE_STATE = "unit/cluster/state_machine/test_suites.py"
+SUITE_STATE = "unit/cluster/state_machine/apply/test_suites.py"
 SUITE_RULES = "unit/leader/test_suite_runner.py"
 SUITE_SEEDS = "simulation/test_seeds.py::test_the_runs_of_suites_meet_every_situation"
 OBSERVERS = f"{TRANSCRIPT}[observers_follow_the_next_leader]"
@@ -294,7 +303,7 @@ MUTANTS = (
         "an old report does not show that a node is healthy",
         "node.health.reports:HealthReports._kept_reports",
         "MAX_AGE_SECONDS",
-        "unit/node/health/test_health_reports.py",
+        "unit/node/health/test_reports.py",
         "True",
     ),
     # ---- the redirects of a task
@@ -613,21 +622,21 @@ MUTANTS = (
         "expired tokens are kept while there is room",
         "cluster.state_machine.apply.access:_evict_expired_tokens",
         "max_valid",
-        "unit/cluster/state_machine/test_access.py",
+        "unit/cluster/state_machine/apply/test_access.py",
         "len(tokens) >= 1",
     ),
     Mutant(
         "a revoked peer stays revoked",
         "cluster.state_machine.apply.access:revoke_directory",
         "revoked",
-        "unit/cluster/state_machine/test_access.py",
+        "unit/cluster/state_machine/apply/test_access.py",
         "revoked: dict[str, int] = {}",
     ),
     Mutant(
         "an objective is suspended without its token",
         "cluster.state.objectives:StoredObjective.is_suspended",
         "",
-        "unit/cluster/state_machine/test_objectives.py",
+        "unit/cluster/state_machine/apply/test_objectives.py",
         "return False",
     ),
     # ---- replicated decisions
@@ -682,14 +691,14 @@ MUTANTS = (
         "a dismissed fault is not called reverted",
         "client.reverts.confirmation:_confirmation",
         "unchecked knows_all_nodes left_behind",
-        "unit/client/test_revert_confirmation.py",
+        "unit/client/reverts/test_confirmation.py",
         "unchecked = left_behind(unchecked); settled = knows_all_nodes and not unconfirmed_nodes and not unchecked",
     ),
     Mutant(
         "only a halt in the log exempts a node from confirming",
         "client.reverts.confirmation:exempt_nodes",
         "halted",
-        "unit/client/test_revert_confirmation.py",
+        "unit/client/reverts/test_confirmation.py",
     ),
     Mutant(
         "a node with an unconfirmed run must confirm a committed halt",
@@ -721,28 +730,28 @@ MUTANTS = (
         "a fault that an exempt node reports is an obstacle",
         "client.reverts.confirmation:_reports_faults",
         "",
-        "unit/client/test_revert_confirmation.py",
+        "unit/client/reverts/test_confirmation.py",
         "return False",
     ),
     Mutant(
         "a node confirms nothing for another one of its name",
         "client.reverts.confirmation:_identity",
         "",
-        "unit/client/test_revert_confirmation.py",
+        "unit/client/reverts/test_confirmation.py",
         "return _NodeIdentity(name, None)",
     ),
     Mutant(
         "a new node is granted no run of a task that selected a removed one",
         "cluster.state.tasks:Task.may_affect",
         "",
-        "unit/leader/planning/test_replaced_targets.py",
+        "unit/leader/planning/test_planner_replaced_targets.py",
         "return node in self.targets",
     ),
     Mutant(
         "the runs of a removed target are skipped although its name is taken again",
         "leader.planning.modes:skip_reason",
         "removed_targets",
-        "unit/leader/planning/test_replaced_targets.py",
+        "unit/leader/planning/test_planner_replaced_targets.py",
     ),
     Mutant("no run starts during a halt", "cluster.state_machine.apply.runs:_check_start_request", "halts", CORE),
     Mutant(
@@ -761,7 +770,7 @@ MUTANTS = (
         "a one-shot fault that may have happened is not repeated",
         "cluster.state.progress:_may_repeat_lost_run",
         "may_have_happened",
-        "unit/cluster/state_machine/test_parts.py",
+        "unit/cluster/state/test_state_parts.py",
     ),
     Mutant(
         "sequential mode runs one node at a time",
@@ -819,34 +828,34 @@ MUTANTS = (
         "a renewal does not wait for the journal lock",
         "faults.runtime.executor:FaultExecutor._renew",
         "renew",
-        "unit/faults/test_pulse.py",
+        "unit/faults/runtime/test_pulse.py",
         "async with self._journal.locked(): await fault.renew(lease_end)",
     ),
     Mutant(
         "the reaper also reverts in the proxy processes from before an upgrade",
         "faults.journal.plan:UndoPass._revert_on_all_processes",
         "",
-        "unit/faults/test_reverts_on_proxies.py",
+        "unit/faults/proxy_adapter/test_proxy_adapter_reverts.py",
         "return self._revert_on_data_plane(path, keys)",
     ),
     Mutant(
         "a revert is not confirmed while a proxy process from before an upgrade is silent",
         "proxy.control.draining:DrainingProcess.call",
         "is_alive",
-        "unit/proxy/test_handover.py",
+        "unit/proxy/control/test_supervisor_handover.py",
     ),
     Mutant(
         "a busy proxy is not taken for dead",
         "proxy.control.supervisor:ProxySupervisor._wait_for_failure",
         "is_hung",
-        "unit/proxy/test_process.py",
+        "unit/proxy/control/test_supervisor.py",
         "True",
     ),
     Mutant(
         "a fault without effect cannot pass",
         "verdicts.evaluation.verdict:_first_weak_fault",
         "effect_count",
-        "unit/cluster/state_machine",
+        "unit/cluster/state unit/cluster/state_machine",
     ),
     Mutant(
         "a fault that lost its target cannot pass",
@@ -874,14 +883,14 @@ MUTANTS = (
         "the reaper does not wait for the disk",
         "faults.reaper.main:ReaperJournal.open_records",
         "DISK_TIMEOUT_SECONDS",
-        "unit/faults/test_reaper_journal.py",
+        "unit/faults/reaper/test_main_journal.py",
         "self._cached_records = self._reading.result()",
     ),
     Mutant(
         "reverted runs are marked before the next record",
         "faults.journal.async_store:AsyncUndoJournal.record_open.write",
         "mark_all_done",
-        "unit/faults/test_async_undo_journal.py",
+        "unit/faults/journal/test_async_store.py",
         "pass",
     ),
     Mutant(
@@ -968,7 +977,7 @@ MUTANTS = (
         "space is reserved to record a revert",
         "faults.journal.store:UndoJournal._append",
         "reserve",
-        "unit/faults/test_journal_full_disk.py",
+        "unit/faults/journal/test_store_full_disk.py",
         "pass",
     ),
     # ---- the corrections of PySyncObj
@@ -1117,14 +1126,14 @@ MUTANTS = (
         "copies of a data directory get different incarnations",
         "node.data_directory:DataDirectory.begin_incarnation",
         "randbelow",
-        "unit/peer/test_shutdown.py",
+        "unit/peer/lifecycle/test_shutdown.py",
         "later = previous.incarnation + 1",
     ),
     Mutant(
         "peers detect a forgotten incarnation",
         "node.joining.peer_replica:PeerReplica.on_peer_message",
         "previous_registration",
-        "unit/node/joining/test_peer_membership.py",
+        "unit/node/joining/test_join.py",
         "is_unknown_start = False",
     ),
     Mutant(
@@ -1178,7 +1187,7 @@ MUTANTS = (
         "a new peer does not inherit the membership of its name",
         "node.joining.join:is_admitted",
         "nodes",
-        "unit/node/joining/test_peer_membership.py",
+        "unit/node/joining/test_join.py",
         "return True",
     ),
     Mutant(
@@ -1192,7 +1201,7 @@ MUTANTS = (
         "a refused peer checks whether it was removed",
         "raft.transport.tcp:TcpNetwork._on_refusal",
         "on_status_change",
-        "unit/raft/test_members.py::test_a_peer_that_had_its_removal_but_not_its_commit_learns_it",
+        "unit/raft/test_replica_members.py::test_a_peer_that_had_its_removal_but_not_its_commit_learns_it",
         "pass",
     ),
     Mutant(
@@ -1432,7 +1441,7 @@ MUTANTS = (
         "stressor tokens are unique to a peer",
         "faults.machine.process_tree:make_token",
         "owner",
-        "unit/faults/test_stressor_helpers.py",
+        "unit/faults/stress/test_stress_helpers.py",
         'return hashlib.sha256(f"{key}@{target}".encode()).hexdigest()[:24]',
     ),
     # ---- which peer a command reaches
@@ -1453,7 +1462,7 @@ MUTANTS = (
         "a login identifies its cluster",
         "client.contexts:credentials_for",
         "candidate",
-        "unit/cli/test_contexts.py",
+        "unit/cli/peers/test_connection.py",
         "login = None",
     ),
     # ---- upgrades
@@ -1516,7 +1525,7 @@ MUTANTS = (
         "the health check syncs a voter's disk",
         "node.health.readiness:DiskHealth._test_write",
         "fdatasync",
-        "unit/node/health/test_disk_health.py",
+        "unit/node/health/test_readiness_disk_health.py",
         "pass",
     ),
     Mutant(
@@ -1536,46 +1545,46 @@ MUTANTS = (
         "a bug closes one connection, not the listener",
         "common.identity.tls_listener:guard_protocol_factory.protocol",
         "",
-        "unit/proxy/test_listener.py",
+        "unit/proxy/runtime/test_listener.py",
         "return factory()",
     ),
     Mutant(
         "cross-origin requests are refused",
         "api.auth:check_same_origin",
         "_netloc_of",
-        "unit/api/test_console.py",
+        "unit/api/handlers/test_console.py",
     ),
     Mutant(
         "a scraper needs a token to use an unknown host name",
         "api.auth:Guard._presents_token",
         "",
-        "unit/api/test_callers.py",
+        "unit/api/test_auth.py",
         "return True",
     ),
     Mutant(
         "other sites cannot frame the console",
         "api.handlers.console",
         "_CONTENT_SECURITY_POLICY",
-        "unit/api/test_console.py",
+        "unit/api/handlers/test_console.py",
         "_CONTENT_SECURITY_POLICY: Final = \"default-src 'none'\"",
     ),
     Mutant(
         "the webhook accepts only the API server",
         "operator.server:serve_https.review",
         "is_valid_key",
-        "unit/api/test_unauthenticated_requests.py",
+        "unit/api/test_auth_unauthenticated_requests.py",
     ),
     Mutant(
         "errors do not reveal environment variables",
         "experiments.validation.loader:load_files",
         "problems_with_placeholders",
-        "unit/experiments/validation/test_variables.py",
+        "unit/experiments/spec/test_variables.py",
     ),
     Mutant(
         "a console link works only once",
         "api.console.sessions:Sessions.redeem_link",
         "_link_expiry",
-        "unit/api/console/test_console_server.py",
+        "unit/api/console/test_server.py",
         "self._link_expiry[code] < self._now()",
     ),
     # ---- scans
@@ -1641,7 +1650,7 @@ MUTANTS = (
         "a named proxy without a connection prevents a pass",
         "scan.workflow.scan:Scan._unused_proxies",
         "",
-        "unit/scan/workflow/test_named_proxy_scans.py",
+        "unit/scan/workflow/test_scan_named_proxies.py",
         "return []",
     ),
     Mutant(
@@ -1662,33 +1671,33 @@ MUTANTS = (
         "an unresponsive address does not block the next",
         "proxy.runtime.upstream:connect",
         "HAPPY_EYEBALLS_DELAY",
-        "unit/proxy/test_upstream.py",
+        "unit/proxy/runtime/test_upstream.py",
         "sock = await start_connection(addresses)",
     ),
     Mutant(
         "messages with ambiguous framing are not parsed",
         "proxy.wire.http1:_parse_framing",
         "_POSSIBLE_FRAMING_FIELD",
-        "unit/proxy/test_transparency.py",
+        "unit/proxy/protocols/http1/test_http1_transparency.py",
     ),
     Mutant(
         "data after a malformed request head is not parsed",
         "proxy.protocols.http1.framing:RequestReader._read_head",
         "well_formed",
-        "unit/proxy/test_transparency.py",
+        "unit/proxy/protocols/http1/test_http1_transparency.py",
     ),
     Mutant(
         "the fast path replays exchanges before a fault begins",
         "proxy.runtime.fast_path:ExchangeBatch.flush",
         "is_idle",
-        "unit/proxy/test_fast_path.py",
+        "unit/proxy/runtime/test_fast_path.py",
         "True",
     ),
     Mutant(
         "the fast path hands over delayed data before a fault ends",
         "proxy.runtime.fast_path:FastPath.catch_up",
         "delay_path",
-        "unit/proxy/test_fast_path.py",
+        "unit/proxy/runtime/test_fast_path.py",
     ),
     # ---- HTTP clients
     Mutant(
@@ -1710,7 +1719,7 @@ MUTANTS = (
         "a delivery counts only for its own notifier",
         "cluster.state_machine.apply.outbox:notices_delivered",
         "_set_waiting",
-        "unit/cluster/state_machine/test_outbox.py",
+        "unit/cluster/state_machine/apply/test_outbox.py",
         "_set_waiting(transaction, notice, ()); pass",  # `pass` makes this a statement rather than a condition.
     ),
     Mutant(
@@ -1744,14 +1753,14 @@ MUTANTS = (
         "a data directory of another version is left untouched",
         "node.data_directory:DataDirectory.__init__",
         "check_format_versions",
-        "unit/peer/test_stored_formats.py",
+        "unit/peer/test_peer_stored_formats.py",
         "pass",
     ),
     Mutant(
         "a hanging service is detected when its clients give up",
         "proxy.protocols.http1.tracker:Http1Tracker.poll",
         "_progress_at_last_poll",
-        "unit/proxy/test_unanswered.py",
+        "unit/proxy/measurement/test_measurement_unanswered.py",
     ),
     Mutant(
         "earlier successes do not hide an outage",
@@ -1769,21 +1778,21 @@ MUTANTS = (
         "unread traffic is not taken for silence",
         "analytics.recording.uptime:Uptime.advance_watermark",
         "",
-        "unit/analytics/test_recording_of_proxies.py",
+        "unit/analytics/recording/test_proxies.py",
         "pass",
     ),
     Mutant(
         "the analyst responds on a busy machine",
         "analytics.analyst.supervisor:AnalystProcess._update_priority",
         "set_priority",
-        "unit/analytics/test_analyst.py",
+        "unit/analytics/analyst/test_supervisor.py",
         "pass",
     ),
     Mutant(
         "a paused analyst runs again for a disk that fills",
         "analytics.analyst.supervisor:AnalystProcess._check_reading",
         "is_over _is_assessment_pending",
-        "unit/analytics/test_pauses.py",
+        "unit/analytics/analyst/test_analyst_pauses.py",
         "is_over",
     ),
     Mutant(
@@ -1796,27 +1805,27 @@ MUTANTS = (
         "probes cannot reach cloud metadata services",
         "probes.access.unprivileged_ops:_refuse_link_local",
         "is_link_local",
-        "unit/probes/test_unprivileged_ops.py",
+        "unit/probes/access/test_unprivileged_ops.py",
     ),
     Mutant(
         "an alert that does not exist does not count as silent",
         "probes.probers.alert:find_watching_rules",
         "missing_names",
-        "unit/probes/test_alert_prober.py",
+        "unit/probes/probers/test_alert.py",
     ),
     # ---- verdicts
     Mutant(
         "the wording of a refusal is not replicated",
         "cluster.state.dedup:ResultCache.remember",
         "data pack",
-        "unit/cluster/state_machine/test_rewording.py",
+        "unit/cluster/state_machine/test_machine_rewording.py",
         "data = pack(result)",
     ),
     Mutant(
         "a stale verdict is refused",
         "cluster.state_machine.apply.tasks:finish_task",
         "revision",
-        "unit/cluster/state_machine/test_verdicts.py",
+        "unit/cluster/state_machine/apply/test_tasks_verdicts.py",
     ),
     Mutant(
         "a task whose samples were lost cannot pass",
@@ -1890,7 +1899,7 @@ MUTANTS = (
         "nobody can approve their own experiment",
         "cluster.state_machine.apply.tasks:approve_task",
         "submitted_by",
-        "unit/cluster/state_machine/test_ends.py",
+        "unit/cluster/state_machine/apply/test_tasks_ends.py",
     ),
     Mutant(
         "no fault begins before the start hooks succeed",
@@ -1903,55 +1912,55 @@ MUTANTS = (
         "a revert in Kubernetes is done only when the resource no longer has the fault's values",
         "faults.kubernetes.remote_journal:read_remaining_patch",
         "changes",
-        "unit/faults/test_kubernetes_faults.py",
+        "unit/faults/kubernetes/test_kubernetes_faults.py",
         "True",
     ),
     Mutant(
         "an undo record in Kubernetes can only revert a fault",
         "faults.kubernetes.remote_journal:parse_undo_step",
         "changed_pointers",
-        "unit/faults/test_remote_journal.py",
+        "unit/faults/kubernetes/test_remote_journal.py",
         "True",
     ),
     Mutant(
         "a destructive fault gets no default pods",
         "experiments.validation.default_pods:_required_target",
         "allows_default_pods",
-        "unit/operator/test_default_pods.py",
+        "unit/operator/test_policy_default_pods.py",
         "True",
     ),
     Mutant(
         "the default pods exclude those of raftchaos",
         "node.kubernetes.pod_lookup:choose_default_pods",
         "_OWN_POD_NAMES",
-        "unit/node/kubernetes/test_default_pod_lookup.py",
+        "unit/node/kubernetes/test_pod_lookup_default_pods.py",
         "True",
     ),
     Mutant(
         "a step waits for its replaced pods",
         "leader.planning.modes:_plan_attempts",
         "needs_pod_lookup",
-        "unit/leader/planning/test_retargeting.py",
+        "unit/leader/planning/test_planner_retargeting.py",
     ),
     Mutant(
         "a step is not repeated because its pods were replaced",
         "cluster.state.progress:Progress.pods_after_replacement",
         "RETRY_PENDING",
-        "unit/leader/planning/test_retargeting.py",
+        "unit/leader/planning/test_planner_retargeting.py",
         "self.state(step, pod.node) is SlotState.OPEN",
     ),
     Mutant(
         "a replaced target runs for the remaining time",
         "cluster.state.run_reasons",
         "RESUMABLE",
-        "unit/leader/planning/test_retargeting.py",
+        "unit/leader/planning/test_planner_retargeting.py",
         "RESUMABLE: Final = frozenset({PAUSED})",
     ),
     Mutant(
         "a late fault is not repeated if the service has suffered",
         "verdicts.evaluation.late_attempts:_unusual_errors",
         "errors usual_share",
-        "unit/leader/planning/test_late_attempts.py",
+        "unit/leader/planning/test_planner_late_attempts.py",
         "True",
     ),
     # ---- secrets
@@ -1999,7 +2008,7 @@ MUTANTS = (
         "the baseline stores no captured value of an HTTP redirect",
         "probes.http.redaction:redact_location",
         "",
-        "unit/probes/test_request_rendering.py",
+        "unit/probes/http/test_request_rendering.py",
         "return response",
     ),
     Mutant(

@@ -17,8 +17,9 @@ TESTS = (
     "tests/unit/scan/checks",
     "tests/unit/scan/engine/test_engine_verdicts.py::test_a_second_delivery_that_is_applied_in_only_one_run_is_suspicious",
     "tests/unit/scan/history",
-    "tests/unit/scan/planning/test_pair_plans.py",
-    "tests/unit/scan/recording/test_corpus.py",
+    "tests/unit/scan/planning/test_pairs.py",
+    "tests/unit/scan/recording/test_recording_corpus.py",
+    "tests/unit/scan/results/test_same_cause.py",
 )
 _, MUTANTS = instrument(rule_sources())
 

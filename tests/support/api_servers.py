@@ -22,3 +22,14 @@ async def served() -> AsyncIterator[ServedPeers]:
         yield ServedPeers(log, peers, servers, addresses, client)
     for server in servers:
         await server.stop()
+
+
+@pytest.fixture
+def document() -> dict[str, object]:
+    """Provide an experiment that the served peers accept."""
+    return {
+        "apiVersion": "raftchaos.io/v1",
+        "kind": "ChaosOrchestration",
+        "metadata": {"name": "slow-payments"},
+        "spec": {"steps": [{"name": "slow", "scenario": "latency", "durationSeconds": 10}]},
+    }

@@ -5,7 +5,7 @@ Each build of raftchaos writes one version of each format, and also reads those 
 refuses any other version with `UnsupportedFormat` and leaves the file as it is.
 
 Increase a version whenever a stored type changes, or when the meaning of a stored value (such as the name of a fault)
-changes. `tests/unit/peer/test_stored_formats.py` fails until you do. The commands in the Raft log and the
+changes. `tests/unit/peer/test_peer_stored_formats.py` fails until you do. The commands in the Raft log and the
 replicated state in Raft snapshots have their own versions, which are defined in `raftchaos.cluster.state_machine`.
 
 This module uses only the standard library, because the reaper imports it.

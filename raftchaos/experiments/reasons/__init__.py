@@ -16,7 +16,7 @@ ended, and has a `ReasonCategory` that callers can branch on. The base class of 
 | `explanation` | the union of all reasons, and the explanation of a task |
 
 To add a reason, define its class, add it to the union at the end of its module, and add a `case` to
-`raftchaos.verdicts.wording.sentences`. mypy reports a missing case, and `tests/unit/verdicts/test_reason_sentences.py`
+`raftchaos.verdicts.wording.sentences`. mypy reports a missing case, and `tests/unit/verdicts/wording/test_sentences.py`
 a missing example.
 
 Reasons are stored in the replicated log as tagged arrays, so the class name and the order of the fields are part

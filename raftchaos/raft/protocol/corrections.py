@@ -2,7 +2,7 @@
 
 Each function or class states one rule and what the library does instead. Section numbers refer to the Raft paper, and
 "dissertation" refers to Ongaro's dissertation. Each correction has a test in
-`tests/unit/raft/test_corrections.py`, and `.ci/run mutants` checks that the test fails without the
+`tests/unit/raft/protocol/test_corrections.py`, and `.ci/run mutants` checks that the test fails without the
 correction.
 
 The journal's `stable_index` is the last entry that is synced to disk. The `verified_index` is the last entry that is

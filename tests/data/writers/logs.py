@@ -2,7 +2,7 @@
 
 A trait is something that a later release could get wrong: a command with its result, a field or a code in a command,
 an event, or a way in which a task or a suite run ends. The choice is a greedy weighted set cover.
-`tests/unit/peer/test_earlier_logs.py` applies the chosen logs.
+`tests/unit/peer/conversion/test_replay_earlier_logs.py` applies the chosen logs.
 """
 
 import lzma
@@ -28,6 +28,7 @@ from tests.support.paths import REPOSITORY_ROOT
 
 _TESTS: Final = (
     "tests/unit/cluster/autopilot",
+    "tests/unit/cluster/state",
     "tests/unit/cluster/state_machine",
     "tests/unit/leader",
     "tests/unit/verdicts/evaluation",

@@ -6,20 +6,10 @@ import pytest
 
 from raftchaos.common.network.http_client import http_session
 from tests.support.api.secured_peer import SecuredPeer, secured_peer
-from tests.support.api_servers import served
+from tests.support.api_servers import document, served
 from tests.support.fakes.fake_peer import ServedPeers
 
-__all__ = ["served"]  # a fixture
-
-
-@pytest.fixture
-def document() -> dict[str, object]:
-    return {
-        "apiVersion": "raftchaos.io/v1",
-        "kind": "ChaosOrchestration",
-        "metadata": {"name": "slow-payments"},
-        "spec": {"steps": [{"name": "slow", "scenario": "latency", "durationSeconds": 10}]},
-    }
+__all__ = ["document", "served"]  # fixtures
 
 
 @pytest.fixture

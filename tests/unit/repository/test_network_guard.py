@@ -72,4 +72,4 @@ def test_only_the_test_of_the_classification_names_a_metadata_address():
     hosts = {".".join(["169.254"] * 2), *address._CLOUD_METADATA_ADDRESSES}
     files = [file for folder in ("tests", "benchmarks") for file in (REPOSITORY_ROOT / folder).rglob("*.py")]
     naming_files = [file.name for file in files if any(map(file.read_text().__contains__, hosts))]
-    assert naming_files == ["test_response_checks.py"]
+    assert naming_files == ["test_catalog_response_checks.py"]
