@@ -31,6 +31,7 @@ _TESTS: Final = (
     "tests/unit/cluster/state",
     "tests/unit/cluster/state_machine",
     "tests/unit/leader",
+    "tests/unit/verdicts/assembly",
     "tests/unit/verdicts/evaluation",
 )
 _FUZZ_TEST: Final = "test_apply_never_raises"

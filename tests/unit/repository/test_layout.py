@@ -22,6 +22,7 @@ ARCHITECTURE = (REPOSITORY_ROOT / "docs/explanations/architecture.md").read_text
 
 TESTED_ELSEWHERE = {
     "analytics/spec": "unit/analytics/test_objective_file.py",
+    "client/messages": "unit/client",
     "common/counters": "unit/analytics/recording/test_histogram.py",
     "common/records": "unit/peer/test_peer_stored_formats.py",
     "experiments/files": "unit/cli/test_files_experiment_folder.py",
@@ -31,6 +32,7 @@ TESTED_ELSEWHERE = {
     "faults/redirect": "system/faults/network",
     "faults/results": "unit/faults/discovery",
     "faults/stress/stressors": "system/faults/resources",
+    "peer/components": "system/cluster",
     "proxy/catalog": "unit/proxy/faults",
     "proxy/faults/base": "unit/proxy/faults",
     "proxy/protocols/sql_parser": "unit/scan/proxies/test_recorder_sql_queries.py",
@@ -39,7 +41,6 @@ TESTED_ELSEWHERE = {
     "scan/procedures/kinds": "unit/scan/engine",
     "scan/source_lines/hooks": "system/scan/test_details.py",
     "testing": "system/cluster/test_pytest_plugin.py",
-    "verdicts/assembly": "unit/cluster/state/test_state_parts.py",
 }
 """The folders of raftchaos that have no folder of unit tests, each with the place in `tests` that tests it."""
 

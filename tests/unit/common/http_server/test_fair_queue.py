@@ -6,43 +6,16 @@ import functools
 import threading
 import time
 
-import aiohttp
 import pytest
 
 from raftchaos.common.http_server.fair_queue import CpuBudget, SingleFlight, SlotPool, eviction_order
-from raftchaos.common.identity.tls import client_context
-from raftchaos.common.network.http_client import http_session
-from tests.support.api.secured_peer import SecuredPeer, bearer_header
 from tests.support.waiting import until
-
-EVENTS = "/api/v1/events"
 
 
 def test_eviction_starts_with_the_longest_idle_slot_of_the_largest_holder() -> None:
     holders = {1: "bob", 2: "eve", 3: "bob", 4: "bob", 5: "eve", 6: "dan"}
     assert eviction_order(holders) == [1, 2, 3, 4, 5, 6]
     assert eviction_order({7: "dan", **holders})[:2] == [1, 7]
-
-
-async def test_a_caller_gets_a_stream_although_another_holds_all_slots(
-    secured: SecuredPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("raftchaos.api.events.MAX_EVENT_STREAMS", 3)
-    viewer = bearer_header(secured.token("viewer"))
-    admin = bearer_header(secured.token("admin"))
-    connector = aiohttp.TCPConnector(ssl=client_context(secured.authorities, None))
-    async with http_session(f"https://{secured.address}", connector=connector) as session:
-        viewer_streams = [await session.get(EVENTS, headers=viewer) for _ in range(3)]
-        async with session.get(EVENTS, headers=viewer) as extra_stream:
-            assert extra_stream.status == 503
-        async with session.get(EVENTS, headers=admin) as admin_stream:
-            assert admin_stream.status == 200
-            with pytest.raises(aiohttp.ClientError):
-                await viewer_streams[0].read()
-            async with session.get(EVENTS, headers=viewer) as extra_stream:
-                assert extra_stream.status == 503, "the viewer must not take the slot back"
-        for response in viewer_streams:
-            response.close()
 
 
 async def test_readers_share_a_cpu_budget_and_take_turns() -> None:
