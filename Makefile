@@ -99,7 +99,7 @@ format: $(READY)
 bench: $(READY)
 	$(BIN)/python -m benchmarks $(BENCH)
 
-# The image is built from the payload and Debian 12 packages, without Docker. Elsewhere, use: docker build -f deploy/Dockerfile -t raftchaos:0.5.0 .
+# The image is built from the payload and Debian 12 packages, without Docker. Elsewhere, use: docker build -f deploy/Dockerfile -t raftchaos:0.6.0 .
 $(IMAGE): $(READY) deploy/Dockerfile $(wildcard $(shell git ls-files raftchaos cli deploy/image deploy/package 2> /dev/null))
 	rm -rf build/image dist $(PAYLOAD)
 	$(BIN)/python -m build

@@ -1,4 +1,4 @@
-# docker build -f deploy/Dockerfile -t raftchaos:0.5.0 .
+# docker build -f deploy/Dockerfile -t raftchaos:0.6.0 .
 # Without Docker `make dist` makes the same image: its files come from the same two scripts, its settings from here.
 FROM debian:12-slim AS built
 RUN apt-get update && apt-get install -y --no-install-recommends binutils ca-certificates

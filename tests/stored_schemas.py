@@ -43,6 +43,7 @@ from raftchaos.raft.entries import Call, MemberChange
 from raftchaos.raft.storage.hard_state import HardState
 from raftchaos.raft.storage.snapshot import Snapshot
 from raftchaos.raft.storage.wal import Batch, LogHeader
+from raftchaos.suites.judging.judged_cell import Grounds
 from raftchaos.verdicts.task_records.task_history import TaskRecord
 
 PINS = Path(__file__).parent / "data" / "schemas"
@@ -253,8 +254,10 @@ def current_schemas() -> dict[str, Schema]:
         formats.UNDO_JOURNAL: _undo_journal(),
         formats.BACKUP: describe("backup", Backup) | contains_snapshot,
     }
-    # Finished tasks and search checkpoints are encoded separately, and appear as bytes within a snapshot.
-    state = describe("state", snapshot._StoredSnapshot) | describe("finished", FinishedTask)
+    # Finished tasks and judged cells are encoded separately, and appear as bytes within a snapshot.
+    state = (
+        describe("state", snapshot._StoredSnapshot) | describe("finished", FinishedTask) | describe("grounds", Grounds)
+    )
     return {
         **{file_format.name: Schema(file_format.version, parts) for file_format, parts in files.items()},
         "peer-protocol": Schema(formats.PEER_PROTOCOL, entry_payloads | contains_commands | contains_snapshot),

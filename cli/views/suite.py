@@ -1,4 +1,4 @@
-"""The text about a suite and the progress of its runs. `table` shows their results."""
+"""The text about a suite and the progress of its runs. `matrix` shows their results."""
 
 from collections.abc import Sequence
 
@@ -9,7 +9,7 @@ from raftchaos.reports.text import count_of
 lazy from raftchaos.cli.views.output import TableContent
 lazy from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView, SuiteView
 lazy from raftchaos.experiments.suites import ResolvedSuite
-lazy from raftchaos.suites.judging.judge import position_of
+lazy from raftchaos.suites.judging.history import position_of
 lazy from raftchaos.suites.report.matrix_text import event_label
 
 

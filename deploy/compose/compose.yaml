@@ -3,7 +3,7 @@
 name: raftchaos
 services:
   peer:
-    image: raftchaos:0.5.0
+    image: raftchaos:0.6.0
     build: {context: ../.., dockerfile: deploy/Dockerfile}
     command: [peer, --data-dir, /data/peer]
     user: root

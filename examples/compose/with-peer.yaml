@@ -12,7 +12,7 @@ services:
   redis:
     image: redis:7
   chaos:
-    image: raftchaos:0.5.0
+    image: raftchaos:0.6.0
     build: {context: ../.., dockerfile: deploy/Dockerfile}
     command: [peer, --config, /chaos/peer.yaml]
     working_dir: /chaos

@@ -18,7 +18,7 @@ spec:
       volumes: [{name: raftchaos, emptyDir: {}}]          # the peer finds it by this name
       initContainers:
         - name: raftchaos
-          image: REGISTRY/raftchaos:0.5.0
+          image: REGISTRY/raftchaos:0.6.0
           command: [raftchaos, proxy, trust, api.stripe.com]          # more hosts may follow; --ca-file FILE for CAs of your own
           volumeMounts: [{name: raftchaos, mountPath: /raftchaos}]
           securityContext:

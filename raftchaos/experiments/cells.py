@@ -170,8 +170,8 @@ class PastResult(ApiObject, frozen=True):
     outcome: CellOutcome
 
 
-class MatrixCell(ApiObject, frozen=True, kw_only=True):
-    """The result of one experiment. `task` and `verdict` are null if the experiment has no report."""
+class CellJudgment(ApiObject, frozen=True, kw_only=True):
+    """The result of one experiment, in codes and figures."""
 
     position: CellPosition
     experiment: str
@@ -182,12 +182,8 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
     """The experiment's verdict, except that an inconclusive cell has never passed."""
     nodes: tuple[str, ...] = ()
     """The nodes on which the service was tested, as far as they are known."""
-    explanation: str | None = None
-    """The reasons for the verdict in words."""
     has_redirect_errors: bool = False
     """Whether the verdict has left out checks that failed at the start or the end of an interception."""
-    advice: str | None = None
-    """What the experiment's own report advises for the cause of a failure, a restart, or a lack of evidence."""
     restarts: int = 0
     """How often a process of the service exited and was replaced."""
     requests: RequestCounts | None = None
@@ -198,23 +194,8 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
     """The harm that the `service` probe saw under the faults, if that has failed the experiment."""
     has_unchecked_work: bool = False
     """Whether the service uses the dependency outside of requests, and no audit has looked for lost jobs."""
-    inapplicable_step: str | None = None
-    """Why a step does not apply to the service, as a clause. The outcome rests on the other steps, if there are any."""
     outage_seconds: float | None = None
     """For a long outage, the time for which the dependency has refused connections."""
-    ended_ms: int | None = None
-    acceptance: str | None = None
-    """The reason for which the experiment's file accepts a failure."""
-    earlier: PastResult | None = None
-    """The latest earlier result that showed the cell to pass or to fail."""
-    blocked_by: str | None = None
-    """The broken service because of which the experiment did not run."""
-    error: str | None = None
-    """Why the cluster refused the experiment, or had no report of it."""
-    is_gone: bool = False
-    """Whether the experiment did not run, because its service or its dependency no longer runs anywhere."""
-    attempts: int = 0
-    """How often a suite run has tried the experiment. The cell shows the last attempt."""
 
     @property
     def is_service_broken(self) -> bool:
@@ -237,6 +218,30 @@ class MatrixCell(ApiObject, frozen=True, kw_only=True):
     def is_conclusive(self) -> bool:
         """Whether the experiment has shown that the cell passes, or that it fails."""
         return self.verdict in (Verdict.PASSED, Verdict.FAILED) and self.finding not in _FINDINGS_WITHOUT_RESULT
+
+
+class MatrixCell(CellJudgment, frozen=True, kw_only=True):
+    """The result of one experiment. `task` and `verdict` are null if the experiment has no report."""
+
+    explanation: str | None = None
+    """The reasons for the verdict in words."""
+    advice: str | None = None
+    """What the experiment's own report advises for the cause of a failure, a restart, or a lack of evidence."""
+    inapplicable_step: str | None = None
+    """Why a step does not apply to the service, as a clause. The outcome rests on the other steps, if there are any."""
+    ended_ms: int | None = None
+    acceptance: str | None = None
+    """The reason for which the experiment's file accepts a failure."""
+    earlier: PastResult | None = None
+    """The latest earlier result that showed the cell to pass or to fail."""
+    blocked_by: str | None = None
+    """The broken service because of which the experiment did not run."""
+    error: str | None = None
+    """Why the cluster refused the experiment, or had no report of it."""
+    is_gone: bool = False
+    """Whether the experiment did not run, because its service or its dependency no longer runs anywhere."""
+    attempts: int = 0
+    """How often a suite run has tried the experiment. The cell shows the last attempt."""
 
     @property
     def is_accepted_failure(self) -> bool:

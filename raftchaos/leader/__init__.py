@@ -6,9 +6,9 @@ Every peer runs these components, and they act while it leads. The election itse
 - `planning` decides what each task does next, and `term_planner` runs that in threads.
 - `members` admits and removes members, and replaces voters.
 - `scheduler` starts the tasks of schedules, unless `schedule_warnings` holds them back.
-- `suite_runner` starts the tasks of suite runs. `suite_support` compares a suite with the system, and plans restarts.
+- `suite_runner` starts the tasks of suite runs. `raftchaos.suites.runs` has its rules.
 - `target_lookup` completes an experiment of a schedule or a suite just before it starts.
 - `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
-- `cell_recorder` adds the results of finished tasks to the result matrix.
+- `cell_recorder` stores the cell of each finished task, as `raftchaos.suites.judging` judges it.
 - `reporting` delivers the notifications, and writes each peer's audit trail.
 """

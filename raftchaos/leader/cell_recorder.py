@@ -1,78 +1,79 @@
-"""Adds the result of each finished task to its cell of the result matrix, however the task was started.
+"""Judges the cell of each finished task once, however the task was started, and stores the result.
 
-The result is the cell that the task's report carries. The replicated state shows which cells await a result, so a new
-leader completes what the old one has left.
+The replicated state shows which cells await a result, so a new leader completes what the old one has left.
 """
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
-from raftchaos.cluster.state.cells import CellHistory, CellResult, StoredCell
+from raftchaos.cluster.state.cells import StoredCell
 from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
 from raftchaos.cluster.state_machine.commands import RecordCellResult
 from raftchaos.common.errors import RaftchaosError
-from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellOutcome, MatrixCell
+from raftchaos.experiments.cells import CellPosition
 from raftchaos.node.context import PeerContext
 from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.wakeups import watch_state
+from raftchaos.suites.judging.history import next_history, position_of
+from raftchaos.suites.judging.judge import judge_cell
+from raftchaos.suites.judging.judged_cell import JudgedCell, encode_cell
 
 _RETRY_SECONDS: Final = 1.0
 
 LOGGER = logging.getLogger(__name__)
 
+CellJudge = Callable[[CellPosition, FinishedTask], Awaitable[JudgedCell]]
+
+
+async def collect_and_judge(
+    peer: PeerContext, reports: ReportCollector, position: CellPosition, summary: FinishedTask
+) -> JudgedCell:
+    """Ask the nodes for their records of a finished task, and judge its cell."""
+    report = await reports.collect(summary, peer.state, peer.machine.applied_index, int(1000 * peer.clock.wall()))
+    return judge_cell(position, summary, report)
+
 
 class CellRecorder:
     """Proposes the results that cells await. It acts only on the Raft leader."""
 
-    def __init__(self, peer: PeerContext, reports: ReportCollector, *, acting: Callable[[], bool]) -> None:
+    def __init__(self, peer: PeerContext, judge: CellJudge, *, acting: Callable[[], bool]) -> None:
         """Create the recorder. `acting` returns whether this peer leads."""
         self._peer = peer
+        self._judge = judge
         self._acting = acting
-        self._reports = reports
         self._wake = watch_state(peer, lambda state: state.cells)
 
     async def run(self) -> None:
         """Record results until cancelled."""
         while True:
             self._wake.clear()
-            state = self._peer.state
-            cell = next((cell for cell in state.cells.values() if cell.awaits_result), None) if self._acting() else None
+            cells = self._peer.state.cells.values() if self._acting() else ()
+            cell = next((cell for cell in cells if cell.awaits_result), None)
             if cell is None:
                 await self._wake.wait()
                 continue
-            history = await self._next_history(cell, state.finished_tasks.get(cell.task))
             try:
-                await self._peer.write(RecordCellResult(state.term, cell.task, history))
+                await self.record(cell)
             except RaftchaosError as error:  # The next iteration or the next leader retries.
                 LOGGER.warning("the result of task=%s could not be recorded in its cell: %s", cell.task, error)
                 await asyncio.sleep(_RETRY_SECONDS)
 
-    async def _next_history(self, cell: StoredCell, encoded_summary: bytes | None) -> CellHistory:
-        """Return a cell's history with its latest task. If that cannot be judged, only a failure counts."""
-        if encoded_summary is None:
-            now_ms = int(self._peer.clock.wall() * 1000)
-            result = CellResult(cell.task, now_ms, Verdict.INCONCLUSIVE, CellOutcome.UNKNOWN.value)
-            return cell.history.after(result, is_conclusive=False)
-        summary = decode_summary(encoded_summary)
-        judged = await self.reported_cell(summary)
-        if judged is None:
-            has_failed = summary.verdict is Verdict.FAILED
-            verdict = Verdict.FAILED if has_failed else Verdict.INCONCLUSIVE
-            result = CellResult(cell.task, summary.ended_ms, verdict, CellOutcome.UNKNOWN.value)
-            return cell.history.after(result, is_conclusive=has_failed)
-        result = CellResult(cell.task, summary.ended_ms, judged.verdict or summary.verdict, judged.outcome.value)
-        return cell.history.after(result, is_conclusive=judged.is_conclusive)
+    async def record(self, cell: StoredCell) -> None:
+        """Judge the latest task of a cell, and store the result together with the history that it leads to."""
+        state = self._peer.state
+        summary = decode_summary(state.finished_tasks[cell.task]) if cell.task in state.finished_tasks else None
+        judged = None if summary is None else await self._try_to_judge(cell, summary)
+        history = next_history(cell, summary, judged.judgment if judged else None, int(1000 * self._peer.clock.wall()))
+        await self._peer.write(
+            RecordCellResult(state.term, cell.task, history, encode_cell(judged) if judged else None)
+        )
 
-    async def reported_cell(self, summary: FinishedTask) -> MatrixCell | None:
-        """Return the cell in the report of a finished task, or None if the report has none or is not available."""
-        peer = self._peer
-        now_ms = int(1000 * peer.clock.wall())
+    async def _try_to_judge(self, cell: StoredCell, summary: FinishedTask) -> JudgedCell | None:
+        position = position_of(cell.definition)
         try:
-            report = await self._reports.collect(summary, peer.state, peer.machine.applied_index, now_ms)
+            return None if position is None else await self._judge(position, summary)
         except Exception:  # One task's data must not stop one leader after another.
-            LOGGER.exception("could not collect the report of task=%s for its cell", summary.id)
+            LOGGER.exception("could not judge the cell of task=%s", summary.id)
             return None
-        return report.cell

@@ -4,6 +4,7 @@ All that a run has done is in the replicated state, so a new leader continues it
 often it has found a node busy, and a new leader merely begins to count again.
 """
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -14,28 +15,31 @@ from msgspec.structs import replace
 from raftchaos.client.slow_nodes import BUSY_PAUSES_SECONDS
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.secrets import concealer_of
-from raftchaos.cluster.state.suite_runs import Attempt, Comparison, EntryResult, SuiteEntry, SuiteRun
-from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
+from raftchaos.cluster.state.suite_runs import Attempt, Comparison, SuiteEntry, SuiteRun
 from raftchaos.cluster.state_machine import commands
-from raftchaos.common.errors import ApiServerFailed, NodeTooSlow, NoQuorum, OutcomeUnknown, RaftchaosError, Refused
-from raftchaos.experiments.cells import MatrixCell
+from raftchaos.common.errors import (
+    ApiServerFailed,
+    Busy,
+    NodeTooSlow,
+    NoQuorum,
+    OutcomeUnknown,
+    RaftchaosError,
+    Refused,
+)
 from raftchaos.experiments.resolved import ResolvedOrchestration
-from raftchaos.experiments.statuses import TaskStatus
-from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, ResolvedSuite, StopReason
+from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, ServiceMap
 from raftchaos.leader.schedule_warnings import MAX_WAIT_SECONDS, ClusterWarnings, describe_obstacle, obstacle_for
 from raftchaos.leader.target_lookup import TargetResolver, look_up_targets
 from raftchaos.node.context import PeerContext
 from raftchaos.node.wakeups import wait_for_event, watch_state
-from raftchaos.suites.runs import entry_results, order, start
-from raftchaos.suites.runs.outcome import run_outcome
+from raftchaos.suites.runs import start
+from raftchaos.suites.runs.comparison import compare_with_system, needs_service_map
+from raftchaos.suites.runs.next_step import Begin, next_step
 
 _POLL_SECONDS: Final = 1.0
 """The interval at which a run is checked for what only time changes: its window, its lease and its pauses."""
 _WARNING_PAUSE_SECONDS: Final = 5
-_STOP_MESSAGES: Final = {
-    StopReason.OUT_OF_TIME: "the time window of its suite has ended",
-    StopReason.ABANDONED: "the command that started it has ended",
-}
 
 LOGGER = logging.getLogger(__name__)
 
@@ -53,8 +57,6 @@ class SuiteSupport:
     check_targets: Callable[[str, ResolvedOrchestration], Awaitable[object]]
     """Raises `Refused` if the target nodes cannot run an experiment as the task with the given ID."""
     ask_for_warnings: Callable[[], Awaitable[ClusterWarnings]]
-    reported_cell: Callable[[FinishedTask], Awaitable[MatrixCell | None]]
-    """Returns the cell in the report of a task, or None if that is not available."""
 
 
 class _Pause(NamedTuple):
@@ -119,34 +121,16 @@ class SuiteRunner:
 
     async def _next_command(self, state: ClusterState, run: SuiteRun) -> commands.LeaderCommand | None:
         """Return the command that advances a run, or None if the run has to wait."""
-        now_ms = self._now_ms()
-        if run.current_task is not None:
-            task = state.tasks.get(run.current_task)
-            if task is None:
-                return commands.RecordSuiteResult(state.term, run.id, await self._result(state, run, run.current_task))
-            is_yet_to_begin = task.status is TaskStatus.AWAITING_APPROVAL and run.stop_reason is None
-            if is_yet_to_begin and _is_abandoned(state, run, now_ms):
-                return _stop(state, run, StopReason.ABANDONED)
-            is_overdue = run.is_out_of_time(now_ms) and task.awaits_verdict
-            return _stop(state, run, StopReason.OUT_OF_TIME) if is_overdue else None
-        if run.stop_reason is not None:
-            return _finish(state, run)
-        attempt = None if run.began_ms is None else order.next_attempt(run, now_ms)
-        if run.began_ms is not None and attempt is None:
-            is_complete = all(entry.attempts for entry in order.pending_entries(run))
-            return _finish(state, run) if is_complete else _stop(state, run, StopReason.OUT_OF_TIME)
-        if run.is_out_of_time(now_ms):
-            return _stop(state, run, StopReason.OUT_OF_TIME)
-        if run.lacks_lease(now_ms):
-            return _stop(state, run, StopReason.ABANDONED) if _is_abandoned(state, run, now_ms) else None
-        if attempt is None:
-            return await self._begin(state, run)
-        return await self._start(state, run, attempt)
+        match next_step(state, run, self._now_ms()):
+            case Begin():
+                return await self._begin(state, run)
+            case Attempt() as attempt:
+                return await self._start(state, run, attempt)
+            case command:
+                return command
 
-    async def _begin(self, state: ClusterState, run: SuiteRun) -> commands.BeginSuiteRun | None:
+    async def _begin(self, state: ClusterState, run: SuiteRun) -> commands.BeginSuiteRun:
         assert run.suite is not None
-        if run.id != next(iter(state.suite_runs)) or any(cell.awaits_result for cell in state.cells.values()):
-            return None
         try:
             comparison = await self._support.compare(run.suite)
         except Exception:  # The cells are worth running without it, and the exit code says what is missing.
@@ -169,9 +153,7 @@ class SuiteRunner:
         assert entry is not None
         task_id = attempt.task_id(run.id)
         pause = self._pause if self._pause is not None and self._pause.task == task_id else _Pause(task_id, 0, 0)
-        if self._now_ms() < max(pause.until_ms, order.earliest_start_ms(run, attempt)):
-            return None
-        if order.overlapping_task(state, entry) is not None:
+        if self._now_ms() < pause.until_ms:
             return None
         stored = run.suite.experiment(attempt.experiment)
         try:
@@ -206,16 +188,6 @@ class SuiteRunner:
             raise Refused(describe_obstacle(obstacle))
         return obstacle is not None
 
-    async def _result(self, state: ClusterState, run: SuiteRun, task_id: str) -> EntryResult:
-        assert run.current is not None
-        if task_id not in state.finished_tasks:
-            return entry_results.forgotten_result(task_id, self._now_ms())
-        summary = decode_summary(state.finished_tasks[task_id])
-        entry = run.entry(run.current.experiment)
-        if run.current.is_restart or entry is None or entry.cell is None:
-            return entry_results.plain_result(summary)
-        return entry_results.judge_task(run, entry.cell, summary, await self._support.reported_cell(summary))
-
 
 def _in_run(experiment: ResolvedOrchestration, run: SuiteRun) -> ResolvedOrchestration:
     """Return an experiment whose cell names its run, so that the nodes can reuse the baselines of the cell before."""
@@ -224,15 +196,15 @@ def _in_run(experiment: ResolvedOrchestration, run: SuiteRun) -> ResolvedOrchest
     return replace(experiment, cell=replace(experiment.cell, run_started_ms=run.submitted_ms))
 
 
-def _stop(state: ClusterState, run: SuiteRun, reason: StopReason) -> commands.StopSuiteRun:
-    return commands.StopSuiteRun(state.term, run.id, reason, _STOP_MESSAGES[reason])
-
-
-def _is_abandoned(state: ClusterState, run: SuiteRun, now_ms: int) -> bool:
-    # No renewal could arrive while the cluster had no leader.
-    could_renew = now_ms >= state.leader_ms + 1000 * SUITE_LEASE_SECONDS
-    return run.lacks_lease(now_ms) and could_renew
-
-
-def _finish(state: ClusterState, run: SuiteRun) -> commands.FinishSuiteRun:
-    return commands.FinishSuiteRun(state.term, run.id, run_outcome(state, run), run.stop_reason)
+async def watch_and_compare(
+    read_map: Callable[[int], Awaitable[ServiceMap]], suite: ResolvedSuite, is_live: Callable[[str], bool]
+) -> Comparison | None:
+    """Let all nodes watch their connections, and return `compare_with_system`. Raises `Busy` if they never can."""
+    if not needs_service_map(suite):
+        return Comparison()
+    for pause_seconds in BUSY_PAUSES_SECONDS:
+        try:
+            return compare_with_system(await read_map(DEFAULT_WATCH_SECONDS), suite, is_live)
+        except Busy:  # Users are watching with `discover` or `init`.
+            await asyncio.sleep(pause_seconds)
+    return compare_with_system(await read_map(DEFAULT_WATCH_SECONDS), suite, is_live)

@@ -168,14 +168,14 @@ MUTANTS = (
     ),
     Mutant(
         "a task that overruns the window of its suite is cancelled",
-        "leader.suite_runner:SuiteRunner._next_command",
+        "suites.runs.next_step:_step_during_task",
         "is_overdue OUT_OF_TIME",
         SUITE_RULES,
         "return None",
     ),
     Mutant(
         "a suite run whose command is gone ends",
-        "leader.suite_runner:_is_abandoned",
+        "suites.runs.next_step:_is_abandoned",
         "",
         SUITE_SEEDS,
         "return False",

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Coroutine
 from dataclasses import fields
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
@@ -43,7 +43,6 @@ from raftchaos.node.joining.join import wait_for_membership
 from raftchaos.node.joining.peer_replica import PeerReplica
 from raftchaos.node.joining.rejoin import Rejoiner
 from raftchaos.node.log_clock import LogClock
-from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.submissions import Submissions
 from raftchaos.peer.backend import PeerBackend
 from raftchaos.peer.lifecycle.shutdown import ShutdownMonitor
@@ -240,7 +239,7 @@ class PeerProcess:
             peer, acting=lambda: self.leader.acting, resolve_pods=_without_pods, ask_for_warnings=_no_warnings
         )
         surroundings = SimulatedSurroundings(machine)
-        self.cell_recorder = CellRecorder(peer, cast(ReportCollector, surroundings), acting=lambda: self.leader.acting)
+        self.cell_recorder = CellRecorder(peer, surroundings.judge, acting=lambda: self.leader.acting)
         suite_support = SuiteSupport(
             compare=surroundings.compare,
             estimate_seconds=lambda experiment: 1.0,
@@ -248,7 +247,6 @@ class PeerProcess:
             resolve_pods=_without_pods,
             check_targets=surroundings.check_targets,
             ask_for_warnings=_no_warnings,
-            reported_cell=self.cell_recorder.reported_cell,
         )
         self.suite_runner = SuiteRunner(peer, suite_support, acting=lambda: self.leader.acting)
         self.sample_reporter = SampleReporter(

@@ -1,8 +1,6 @@
 """What the leader learns about the cells and the nodes of a simulated suite."""
 
 import zlib
-from types import SimpleNamespace
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -11,10 +9,11 @@ from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun
 from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.common.errors import NodeTooSlow
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
+from raftchaos.experiments.cells import CellFinding, CellJudgment, CellOutcome, CellPosition, FaultKind
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.suites.judging.judged_cell import Grounds, JudgedCell
 lazy from tests.simulation.machine import Machine
 
 RESTART = "restart"
@@ -26,13 +25,13 @@ _BROKEN = (Verdict.FAILED, CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN)
 _RESULTS = (_PASSED,) * 4 + (_BROKEN, _TEMPORARY)
 
 
-def simulated_cell(summary: FinishedTask) -> MatrixCell:
+def simulated_cell(summary: FinishedTask) -> CellJudgment:
     """Return the cell of a task named SERVICE-DEPENDENCY-FAULT. It is arbitrary, but the same for every leader."""
     service, dependency, fault = summary.name.split("-")
     is_complete = summary.status is TaskStatus.COMPLETED
     verdict, outcome, finding = _RESULTS[zlib.crc32(summary.id.encode()) % len(_RESULTS)] if is_complete else _TEMPORARY
     position = CellPosition(service, dependency, FaultKind(fault))
-    return MatrixCell(position=position, experiment=summary.name, outcome=outcome, finding=finding, verdict=verdict)
+    return CellJudgment(position=position, experiment=summary.name, outcome=outcome, finding=finding, verdict=verdict)
 
 
 class SimulatedSurroundings:
@@ -42,10 +41,13 @@ class SimulatedSurroundings:
         self._machine = machine
         self._rng = machine.cluster.world.rng(f"suites {machine.name}")
 
-    async def collect(self, summary: FinishedTask, *_: object) -> Any:
-        """Return the report of a task, as `ReportCollector` does."""
+    async def judge(self, position: CellPosition, summary: FinishedTask) -> JudgedCell:
+        """Return the cell of a task, as if from the records of the nodes."""
         await self._machine.wait(0.01, 0.3)
-        return SimpleNamespace(cell=simulated_cell(summary))
+        return JudgedCell(
+            simulated_cell(summary),
+            Grounds(status=summary.status, verdict=summary.verdict, explanation=summary.explanation),
+        )
 
     async def compare(self, suite: ResolvedSuite) -> Comparison:
         """Find no difference between a suite and the system."""

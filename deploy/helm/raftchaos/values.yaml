@@ -1,5 +1,5 @@
 # The image of your registry; see docs/guides/kubernetes.md.
-image: raftchaos:0.5.0
+image: raftchaos:0.6.0
 
 # Secrets for that registry, such as [{name: registry}]. Create them in the namespaces raftchaos and raftchaos-nodes.
 imagePullSecrets: []

@@ -29,7 +29,7 @@ spec:
           labelSelector: {matchLabels: {app.kubernetes.io/name: raftchaos-operator}}
       containers:
         - name: operator
-          image: raftchaos:0.5.0
+          image: raftchaos:0.6.0
           command: [raftchaos, operator, run, --kubernetes-auth, --listen, "0.0.0.0:9443",
             --objectives, /etc/raftchaos/objectives.yaml, --discover, /etc/raftchaos/discover.yaml]
           env:

@@ -35,7 +35,7 @@ spec:
           labelSelector: {matchLabels: {app.kubernetes.io/name: raftchaos}}
       containers:
         - name: peer
-          image: raftchaos:0.5.0
+          image: raftchaos:0.6.0
           command: [/bin/sh, -c]
           args:
             - |

@@ -3,4 +3,4 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../base]
 images:
-  - {name: raftchaos, newName: raftchaos, newTag: 0.5.0} # your registry's
+  - {name: raftchaos, newName: raftchaos, newTag: 0.6.0} # your registry's

@@ -4,4 +4,4 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [nodes.yaml]
 images:
-  - {name: raftchaos, newName: raftchaos, newTag: 0.5.0} # your registry's
+  - {name: raftchaos, newName: raftchaos, newTag: 0.6.0} # your registry's

@@ -88,7 +88,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       containers:
         - name: peer
-          image: raftchaos:0.5.0
+          image: raftchaos:0.6.0
           command: [/bin/sh, -c]
           args:
             - |

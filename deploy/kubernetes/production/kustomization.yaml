@@ -4,7 +4,7 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../base, ../nodes, disruptions.yaml]
 images:
-  - {name: raftchaos, newName: raftchaos, newTag: 0.5.0} # your registry's
+  - {name: raftchaos, newName: raftchaos, newTag: 0.6.0} # your registry's
 replicas:
   - {name: raftchaos, count: 3}
   - {name: raftchaos-operator, count: 2}

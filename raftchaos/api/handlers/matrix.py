@@ -9,7 +9,7 @@ from raftchaos.cluster.state.cells import StoredCell
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.experiments.cells import CellPosition
 from raftchaos.experiments.statuses import TaskStatus
-from raftchaos.suites.judging.judge import past_result, position_of
+from raftchaos.suites.judging.history import past_result, position_of
 
 
 async def matrix(context: Context, request: web.Request) -> web.StreamResponse:

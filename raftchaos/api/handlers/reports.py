@@ -13,6 +13,7 @@ from raftchaos.analytics.results.anomaly_merge import merge_anomalies
 from raftchaos.analytics.results.moved import MovedMetrics, MovedMetricsResponse
 from raftchaos.analytics.results.views import Anomalies, Anomaly
 from raftchaos.api.context import Context, compute_view, json_response, read_state
+from raftchaos.api.finished_reports import finished_report
 from raftchaos.api.moved_metrics import find_moved_metrics
 from raftchaos.api.requests import int_parameter
 from raftchaos.cluster.state.task_summary import decode_summary
@@ -85,7 +86,7 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
             return replace(interim_report, **read.envelope)
         raise _not_ended_error(view)
     summary = decode_summary(read.state.finished_tasks[task_id])
-    merged_report = await services.reports.collect(summary, services.state, services.applied_index, context.now_ms())
+    merged_report = await finished_report(context, summary)
     anomalies = None if request.query.get("anomalies") == "false" else await _anomalies_during(context, view)
     moved = None if request.query.get("movedMetrics") == "false" else await _moved_during(context, view)
     task = replace(merged_report.task, unconfirmed_faults=view.unconfirmed_faults)

@@ -8,6 +8,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from raftchaos.api.context import Context, compute_view, read_state
+from raftchaos.api.finished_reports import finished_report
 from raftchaos.api.handlers.reports import PAGE_HEADERS
 from raftchaos.api.handlers.suites import find_run_view
 from raftchaos.client.messages.suites import SuiteRunView
@@ -63,8 +64,7 @@ async def _collect_reports(context: Context, state: ClusterState, view: SuiteRun
 
 
 async def _collect_report(context: Context, state: ClusterState, task: str) -> TaskReport:
-    services = context.services
     summary = decode_summary(state.finished_tasks[task])
-    collected = await services.reports.collect(summary, services.state, services.applied_index, context.now_ms())
+    collected = await finished_report(context, summary)
     view = await compute_view(find_task, state, task, context.now_ms())
     return replace(collected, task=replace(collected.task, unconfirmed_faults=view.unconfirmed_faults))

@@ -15,6 +15,10 @@ from raftchaos.experiments.cell_definition import CellDefinition
 
 MAX_CELLS_BYTES: Final = 512 * 1024
 """The maximum encoded size of all cells, which is enough for about a thousand. The oldest are dropped beyond it."""
+MAX_JUDGED_CELL_BYTES: Final = 3 * 1024
+"""The maximum size of a judged cell. The `EntryResult` of a suite run has room for that, and for its own fields."""
+MAX_JUDGED_CELLS_BYTES: Final = 256 * 1024
+"""The maximum size of all judged cells, which is enough for some hundreds. A suite run keeps copies of its own."""
 
 _Name = Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
 _TaskId = Annotated[str, Meta(max_length=limits.MAX_TASK_ID_LENGTH)]

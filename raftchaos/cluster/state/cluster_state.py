@@ -65,6 +65,8 @@ class ClusterState(ExecutionState, frozen=True):
     autopilot: AutopilotState = field(default_factory=AutopilotState)
     cells: dict[CellKey, StoredCell] = field(default_factory=dict)
     """The cells of the result matrix, beginning with the one that ran longest ago. Their size is limited."""
+    judged_cells: dict[str, bytes] = field(default_factory=dict)
+    """The encoded cell of each recent task that has one, by task and oldest first. Only `raftchaos.suites` reads it."""
     suites: dict[str, SavedSuite] = field(default_factory=dict)
     suite_runs: dict[str, SuiteRun] = field(default_factory=dict)
     """The unfinished suite runs by ID, in the order of their submission. Only the first may have begun."""

@@ -67,7 +67,7 @@ class EntryResult(Record, frozen=True, omit_defaults=True):
     exit_code: Count
     """The exit code of a command that has waited for only this task."""
     judged_cell: bytes | None = None
-    """A `MatrixCell` as JSON, so that it can gain fields without a new format. None if the experiment has no cell."""
+    """A copy of the task's entry in `ClusterState.judged_cells`, or None if it has none."""
     is_conclusive: bool = False
     should_repeat: bool = False
     """Whether another attempt may well give a better result."""

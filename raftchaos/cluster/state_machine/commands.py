@@ -55,7 +55,7 @@ from raftchaos.faults.spec.resolved import Pod
 from raftchaos.measurements.probe_failures import ProbeFailure
 from raftchaos.probes.results.response_shapes import TaskBaselines
 
-VERSION = 18
+VERSION = 19
 """The format version of commands; see `raftchaos.common.records.formats` for when to raise it."""
 FIRST_RELEASE = "0.4.0"
 """The oldest release whose peers can be in a cluster with this one. All later ones support its commands."""
@@ -368,10 +368,12 @@ class FinishTask(LeaderCommand, frozen=True):
 
 
 class RecordCellResult(LeaderCommand, frozen=True):
-    """Store the history of the cell of the result matrix that awaits the result of a finished task."""
+    """Store the judged cell of a finished task, and the history of the cell that awaits this result."""
 
     task: str
     history: CellHistory
+    judged_cell: bytes | None = None
+    """None if the task could not be judged."""
 
 
 class StartRun(Command, frozen=True):

@@ -36,7 +36,7 @@ from raftchaos.experiments.schedules import Freeze, Schedule
 from raftchaos.experiments.suites import SavedSuite
 
 MAGIC: Final = "raftchaos-state"
-VERSION: Final = 18
+VERSION: Final = 19
 """The format version of snapshots; see `raftchaos.common.records.formats` for when to increment it."""
 
 _Counts = dict[str, Count]
@@ -125,6 +125,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     suites: tuple[SavedSuite, ...] = ()
     suite_runs: tuple[SuiteRun, ...] = ()
     finished_suite_runs: tuple[SuiteRun, ...] = ()
+    judged_cells: tuple[tuple[str, bytes], ...] = ()
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -174,6 +175,7 @@ def pack(snapshot: Snapshot) -> bytes:
             suites=_values_sorted_by_key(state.suites),
             suite_runs=tuple(state.suite_runs.values()),
             finished_suite_runs=tuple(state.finished_suite_runs.values()),
+            judged_cells=tuple(state.judged_cells.items()),
         )
     )
 
@@ -267,6 +269,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         suites=_index_by("name", stored.suites),
         suite_runs=_index_by("id", stored.suite_runs),
         finished_suite_runs=_index_by("id", stored.finished_suite_runs),
+        judged_cells=dict(stored.judged_cells),
     )
     requests = ResultCache(stored.older_results, stored.younger_results)
     return Snapshot(stored.applied_index, state, requests, stored.last_audited_index, stored.wall_ms)

@@ -26,7 +26,7 @@ MAX_HEADER_BYTES: Final = 64
 _UNVERSIONED: Final = "record"
 """The format name that early builds wrote into every header, before formats had their own names and versions."""
 
-PEER_PROTOCOL: Final = 11
+PEER_PROTOCOL: Final = 12
 """The version of the messages and log entries that peers exchange. Peers with different versions refuse each other."""
 
 UPGRADE_HINT: Final = "upgrade this peer to the release that the others run"
@@ -110,7 +110,7 @@ class Format:
 
 DATA_DIRECTORY: Final = Format(
     "data-directory",
-    17,
+    18,
     "let that build revert any faults left there with `raftchaos fault revert --all --data-dir DIR`, and start with an "
     "empty data directory",
     header_checksum_since=12,
@@ -131,7 +131,7 @@ PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies ag
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
 """The servers of a proxied cluster, in the order of the proxy ports that were assigned to them."""
 TASK_REPORT: Final = Format(
-    "task-report", 19, "do without this node's observations in the report", header_checksum_since=14
+    "task-report", 20, "do without this node's observations in the report", header_checksum_since=14
 )
 RECORDING: Final = Format("recording", 3, "start a new recording", header_checksum_since=2)
 """The metrics that this peer has recorded."""
@@ -150,7 +150,7 @@ RAFT_LOG: Final = Format("log", 2, _REJOIN)
 """The Raft log. Its version also covers the payloads of the entries, but not the commands inside those payloads."""
 RAFT_SNAPSHOT: Final = Format("raft-snapshot", 1, _REJOIN)
 RAFT_VOTE: Final = Format("raft-vote", 1, _REJOIN)
-BACKUP: Final = Format("backup", 18, "take a new backup from a cluster that runs this build", header_checksum_since=13)
+BACKUP: Final = Format("backup", 19, "take a new backup from a cluster that runs this build", header_checksum_since=13)
 
 DATA_DIRECTORY_FILES: Final = {
     "identity.msgpack": DATA_DIRECTORY,

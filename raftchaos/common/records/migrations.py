@@ -42,6 +42,16 @@ def _rewrite(data: bytes, convert: Callable[[Any], Any]) -> bytes:
         raise ValueError(f"the data does not have the layout of its version: {error!r}") from None
 
 
+def _command_with_defaults(data: bytes) -> bytes:
+    """Migrate a command to a version that has only added fields with defaults."""
+    return _rewrite(data, lambda envelope: [envelope[0] + 1, *envelope[1:]])
+
+
+def _snapshot_with_defaults(data: bytes) -> bytes:
+    """Migrate a snapshot to a version that has only added fields with defaults."""
+    return _rewrite(data, lambda snapshot: [snapshot[0], snapshot[1] + 1, *snapshot[2:]])
+
+
 # ---- The data of 0.1.0
 
 
@@ -58,12 +68,6 @@ def _recording_from_1(recording: dict[str, Any]) -> dict[str, Any]:
 
 
 # ---- The data of 0.2.0
-
-
-def _snapshot_from_15(snapshot: list[Any]) -> list[Any]:
-    """Migrate the state of 0.2.0. The fields that 0.3.0 added have defaults."""
-    magic, _version, *content = snapshot
-    return [magic, 16, *content]
 
 
 def _recording_from_2(recording: dict[str, Any]) -> dict[str, Any]:
@@ -146,21 +150,6 @@ def take_scans_from_16(snapshot: list[Any]) -> list[dict[str, Any]]:
     return scans
 
 
-# ---- The data of 0.4.0
-
-
-def _commands_from_17(envelope: list[Any]) -> list[Any]:
-    """Migrate a command of 0.4.0. The fields that were added since then have defaults."""
-    _version, *content = envelope
-    return [18, *content]
-
-
-def _snapshot_from_17(snapshot: list[Any]) -> list[Any]:
-    """Migrate the state of 0.4.0. The fields that were added since then have defaults."""
-    magic, _version, *content = snapshot
-    return [magic, 18, *content]
-
-
 MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     # 0.1.0
     ("backup", 14): _unchanged,
@@ -172,7 +161,7 @@ MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     ("backup", 15): _unchanged,
     ("data-directory", 14): _unchanged,
     ("recording", 2): lambda data: _rewrite(data, _recording_from_2),
-    ("snapshot", 15): lambda data: _rewrite(data, _snapshot_from_15),
+    ("snapshot", 15): _snapshot_with_defaults,
     ("task-report", 16): _unchanged,
     # 0.3.0
     ("backup", 16): _unchanged,
@@ -181,10 +170,16 @@ MIGRATIONS: Final[dict[tuple[str, int], Migration]] = {
     ("task-report", 17): lambda data: _rewrite(data, _task_report_from_17),
     # 0.4.0
     ("backup", 17): _unchanged,
-    ("commands", 17): lambda data: _rewrite(data, _commands_from_17),
+    ("commands", 17): _command_with_defaults,
     ("data-directory", 16): _unchanged,
-    ("snapshot", 17): lambda data: _rewrite(data, _snapshot_from_17),
+    ("snapshot", 17): _snapshot_with_defaults,
     ("task-report", 18): _unchanged,
+    # 0.5.0
+    ("backup", 18): _unchanged,
+    ("commands", 18): _command_with_defaults,
+    ("data-directory", 17): _unchanged,
+    ("snapshot", 18): _snapshot_with_defaults,
+    ("task-report", 19): _unchanged,
 }
 """The migrations, by the name of the format and the version that they read."""
 

@@ -2,7 +2,7 @@
 
 Each node keeps its own `TaskRecord`, with the traffic and the probe results that it observed. The collecting node
 fetches the records of all other nodes and merges them with its own. The report of a finished task is completed here
-with its diagnoses and its cell of the result matrix, so no reader of a report has to judge it.
+with its diagnoses.
 
 A record's field `task_with_runs` holds the complete task with its runs. This field is the same on every node, so it is
 fetched from other nodes only if the local node has no record.
@@ -20,10 +20,8 @@ from raftchaos.common.http_server.fair_queue import WORKER_THREAD_BUDGET
 from raftchaos.common.identity.callers import caller_queue_class
 from raftchaos.common.records.record import unpack
 from raftchaos.common.schema.api_body import MissingNode
-from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.statuses import FINAL_TASK_STATUSES
 from raftchaos.node.fanout import FanoutResult
-from raftchaos.suites.judging.judge import with_cell
 from raftchaos.verdicts.assembly.task_views import finished_task_view
 from raftchaos.verdicts.evaluation.task_monitor import SAMPLE_DELIVERY_SECONDS
 from raftchaos.verdicts.report.diagnosis import diagnose
@@ -76,7 +74,7 @@ class ReportCollector:
         self._peers = peers
 
     async def collect(self, summary: FinishedTask, state: ClusterState, index: int, now_ms: int) -> TaskReport:
-        """Return the report of a finished task, without anomalies and moved metrics.
+        """Return the report of a finished task, without its cell, anomalies and moved metrics.
 
         Args:
             index: The Raft index of `state`, which the other nodes must reach before they answer.
@@ -85,9 +83,8 @@ class ReportCollector:
         query = {"atLeast": str(index), "includeTask": str(local_record is None).lower()}
         nodes = _nodes_with_records(state, summary.submitted_ms, summary.nodes)
         peer_responses = await self._peers.query_all(f"report/{summary.id}", query, nodes)
-        stored_cell = next((cell.definition for cell in state.cells.values() if cell.task == summary.id), None)
         return await WORKER_THREAD_BUDGET.run_in_thread(
-            caller_queue_class(), merge_report, self._name, local_record, peer_responses, summary, now_ms, stored_cell
+            caller_queue_class(), merge_report, self._name, local_record, peer_responses, summary, now_ms
         )
 
     async def collect_interim(self, task: TaskView, state: ClusterState, now_ms: int) -> TaskReport:
@@ -124,21 +121,18 @@ def merge_report(
     peer_responses: FanoutResult,
     summary: FinishedTask,
     now_ms: int,
-    stored_cell: CellDefinition | None = None,
 ) -> TaskReport:
     """Return the report of a finished task. This is slow, since it may merge hours of histograms.
 
     Args:
         name: The name of this node.
-        stored_cell: The cell whose latest task this is. It stands in for the experiment if no node has recorded that.
     """
     records, missing_reasons = _decode_records(name, local_record, peer_responses)
     task_with_runs = next((record.task_with_runs for record in records if record.task_with_runs is not None), None)
     spans = SpanGrid(0, 1000, 0) if task_with_runs is None else SpanGrid.for_task(task_with_runs.task, summary.ended_ms)
     task = finished_task_view(summary, task_with_runs, now_ms)
     faults_end_ms = max((run.ended_ms for step in task.steps for run in step.runs if run.granted_ms), default=0)
-    report = _assemble_report(task, task_with_runs, spans, faults_end_ms, records, missing_reasons)
-    return with_cell(report, stored_cell if report.experiment is None else report.experiment.cell)
+    return _assemble_report(task, task_with_runs, spans, faults_end_ms, records, missing_reasons)
 
 
 def merge_interim_report(

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from raftchaos.cluster.state.registry import NodeStatus
-from raftchaos.leader.cell_recorder import CellRecorder
+from raftchaos.leader.cell_recorder import CellRecorder, collect_and_judge
 from raftchaos.leader.loop import Leader
 from raftchaos.leader.members.autopilot import Autopilot
 from raftchaos.leader.members.member_polls import MemberPolls
@@ -12,13 +12,13 @@ from raftchaos.leader.members.membership import MembershipManager
 from raftchaos.leader.pod_replacements import PodReplacementFinder
 from raftchaos.leader.reporting import Reporting
 from raftchaos.leader.scheduler import Scheduler
-from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport
-from raftchaos.leader.suite_support import compare_with_system, restart_after
+from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport, watch_and_compare
 from raftchaos.node.context import PeerContext
 from raftchaos.node.health.survey import survey_cluster
 from raftchaos.peer.components.core import PeerCore
 from raftchaos.peer.components.node import NodeComponents
 from raftchaos.suites.planning.estimate import estimate_seconds
+from raftchaos.suites.runs.restarts import restart_after
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,15 +58,14 @@ def build_leader(core: PeerCore, node: NodeComponents) -> LeaderComponents:
     )
     resolve_pods = node.submissions.resolve_pods
     ask_for_warnings = partial(survey_cluster, context, node.health.own_warnings, node.health.reports)
-    cell_recorder = CellRecorder(context, node.report_collector, acting=acting)
+    cell_recorder = CellRecorder(context, partial(collect_and_judge, context, node.report_collector), acting=acting)
     suite_support = SuiteSupport(
-        compare=lambda suite: compare_with_system(node.services.mapper.service_map, suite, partial(_is_live, context)),
+        compare=lambda suite: watch_and_compare(node.services.mapper.service_map, suite, partial(_is_live, context)),
         estimate_seconds=estimate_seconds,
         restart_experiment=restart_after,
         resolve_pods=resolve_pods,
         check_targets=node.submissions.check_targets,
         ask_for_warnings=ask_for_warnings,
-        reported_cell=cell_recorder.reported_cell,
     )
     return LeaderComponents(
         loop=loop,

@@ -3,7 +3,10 @@
 from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteProgress, SuiteRunRow, SuiteRunView
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun
+from raftchaos.experiments.cells import CellOutcome, MatrixCell
 from raftchaos.experiments.suites import SuiteRunStatus
+from raftchaos.suites.judging.judged_cell import cell_of_entry
+from raftchaos.suites.report.cell_text import with_words
 from raftchaos.suites.report.summary import summarize
 from raftchaos.suites.runs.order import next_attempt, overlapping_task, pending_entries
 from raftchaos.suites.runs.outcome import is_result_outdated, run_cells, run_counts
@@ -11,7 +14,7 @@ from raftchaos.suites.runs.outcome import is_result_outdated, run_cells, run_cou
 
 def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
     """Return the view of an unfinished or a finished run."""
-    cells = run_cells(run)
+    cells = _worded_cells(run)
     names_with_cells = {cell.experiment for cell in cells}
     comparison = run.comparison or Comparison()
     earlier_runs = _earlier_rows(state, run)
@@ -43,6 +46,15 @@ def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
         kept_count=sum(not is_result_outdated(run, entry) for entry in kept_entries),
         earlier_runs=earlier_runs,
     )
+
+
+def _worded_cells(run: SuiteRun) -> list[MatrixCell]:
+    judged_cells = {entry.experiment: cell_of_entry(entry) for entry in run.entries}
+    cells = []
+    for cell in run_cells(run):
+        judged = None if cell.outcome is CellOutcome.NOT_TESTED else judged_cells[cell.experiment]
+        cells.append(cell if judged is None else with_words(cell, judged.grounds))
+    return cells
 
 
 def run_rows(state: ClusterState, suite: str | None = None) -> tuple[SuiteRunRow, ...]:

@@ -1,22 +1,21 @@
-"""Turns the report of a suite run's task into the result that the run stores, and reads the cell back from it."""
+"""What a judged cell means for its suite run: whether to repeat it, and whether to restart its service."""
 
 from collections.abc import Iterator
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import MAX_RESULT_BYTES, EntryResult, SuiteEntry, SuiteRun
-from raftchaos.cluster.state.task_summary import FinishedTask
+from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
 from raftchaos.common.records.record import pack
 from raftchaos.common.schema.reason import BaseReason, code_of
-from raftchaos.common.text import shorten_message
 from raftchaos.common.verdict import EXIT_CODES, Verdict
-from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.cells import CellFinding, MatrixCell
+from raftchaos.experiments.cells import CellFinding, CellJudgment
 from raftchaos.experiments.reasons import execution, observations, redirect, steady_state
 from raftchaos.experiments.reasons.service import ServiceCause, Suspect
 from raftchaos.experiments.statuses import TaskStatus, exit_code
+from raftchaos.suites.judging.judged_cell import cell_of_entry, decode_cell
 from raftchaos.suites.runs.order import affected_services
 
 _TEMPORARY_REASONS: Final[tuple[type[BaseReason], ...]] = (
@@ -48,51 +47,39 @@ _TEMPORARY_REASONS: Final[tuple[type[BaseReason], ...]] = (
 _TEMPORARY_FINDINGS: Final = (CellFinding.UNHEALTHY_BEFORE, CellFinding.SLOW_BEFORE)
 _FINAL_STATUSES: Final = (TaskStatus.CANCELLED, TaskStatus.HALTED, TaskStatus.REVERT_FAILED)
 """A user has ended such a task, or its fault may still be active."""
-_TEXT_LIMITS_BYTES: Final = (1024, 512, 256, 64)
-"""The sizes to which the texts of a cell are shortened in turn, until its result fits."""
 
 
-def judge_task(
-    run: SuiteRun, definition: CellDefinition, summary: FinishedTask, cell: MatrixCell | None
-) -> EntryResult:
-    """Return the result of a finished task with a cell. `cell` is that of its report, if that is available."""
-    result = plain_result(summary)
-    if cell is None:
-        # Without the report, only a pass shows that the service is fit for the next experiment.
-        broken_service = None if summary.verdict is Verdict.PASSED else definition.service
+def entry_result(state: ClusterState, run: SuiteRun, now_ms: int) -> EntryResult:
+    """Return the result of a run's current task, once that has finished and its cell has been judged."""
+    assert run.current is not None
+    task = run.current.task_id(run.id)
+    if task not in state.finished_tasks:  # It has left the history before any leader came to it.
+        return EntryResult(task, now_ms, EXIT_CODES[Verdict.INCONCLUSIVE], should_repeat=True)
+    summary = decode_summary(state.finished_tasks[task])
+    result = EntryResult(task, summary.ended_ms, exit_code(summary.status, summary.verdict))
+    entry = run.entry(run.current.experiment)
+    if run.current.is_restart or entry is None or entry.cell is None:
+        return result
+    encoded_cell = state.judged_cells.get(task)
+    judged = decode_cell(encoded_cell)
+    if judged is None:
+        # Without a judged cell, only a pass shows that the service is fit for the next experiment.
+        broken_service = None if summary.verdict is Verdict.PASSED else entry.cell.service
         is_final = summary.verdict is Verdict.FAILED or summary.status in _FINAL_STATUSES
         return replace(result, should_repeat=not is_final, broken_service=broken_service)
+    cell = judged.judgment
     result = replace(
         result,
+        judged_cell=encoded_cell,
         is_conclusive=cell.is_conclusive,
         should_repeat=_is_temporary(summary, cell),
         broken_service=cell.broken_service,
         may_restart=_is_restart_the_remedy(run, summary, cell),
     )
-    return _with_cell(result, cell)
+    return result if len(pack(result)) <= MAX_RESULT_BYTES else replace(result, judged_cell=None)
 
 
-def plain_result(summary: FinishedTask) -> EntryResult:
-    """Return the result of a task without a cell, such as the restart of a service."""
-    return EntryResult(summary.id, summary.ended_ms, exit_code(summary.status, summary.verdict))
-
-
-def forgotten_result(task: str, now_ms: int) -> EntryResult:
-    """Return the result of a task that has left the history before any leader has judged it."""
-    return EntryResult(task, now_ms, EXIT_CODES[Verdict.INCONCLUSIVE], should_repeat=True)
-
-
-def judged_cell(entry: SuiteEntry) -> MatrixCell | None:
-    """Return the cell in an entry's result, or None if it has none or only a later release understands it."""
-    if entry.result is None or entry.result.judged_cell is None:
-        return None
-    try:
-        return msgspec.json.decode(entry.result.judged_cell, type=MatrixCell)
-    except msgspec.DecodeError:
-        return None
-
-
-def _is_temporary(summary: FinishedTask, cell: MatrixCell) -> bool:
+def _is_temporary(summary: FinishedTask, cell: CellJudgment) -> bool:
     """Return whether a cell could not tell for a reason that may be gone at the end of the run."""
     if cell.is_conclusive or not cell.is_applicable or summary.status in _FINAL_STATUSES:
         return False
@@ -104,7 +91,7 @@ def _is_temporary(summary: FinishedTask, cell: MatrixCell) -> bool:
     return cell.finding in _TEMPORARY_FINDINGS or not codes.isdisjoint(map(code_of, _TEMPORARY_REASONS))
 
 
-def _is_restart_the_remedy(run: SuiteRun, summary: FinishedTask, cell: MatrixCell) -> bool:
+def _is_restart_the_remedy(run: SuiteRun, summary: FinishedTask, cell: CellJudgment) -> bool:
     """Return whether a cell's service is broken, and an experiment is the likely cause.
 
     A service that is unhealthy for its own reasons may be in a real incident, which a restart could make worse.
@@ -119,8 +106,8 @@ def _is_restart_the_remedy(run: SuiteRun, summary: FinishedTask, cell: MatrixCel
 
 
 def _has_injected(entry: SuiteEntry) -> bool:
-    cell = judged_cell(entry)
-    return cell is not None and cell.finding not in _TEMPORARY_FINDINGS
+    cell = cell_of_entry(entry)
+    return cell is not None and cell.judgment.finding not in _TEMPORARY_FINDINGS
 
 
 def _facts(summary: FinishedTask) -> Iterator[tuple[str, str]]:
@@ -133,19 +120,3 @@ def _facts(summary: FinishedTask) -> Iterator[tuple[str, str]]:
                 pending += fields.values()
             case list(items) | tuple(items):
                 pending += items
-
-
-def _with_cell(result: EntryResult, cell: MatrixCell) -> EntryResult:
-    """Return a result with its cell, shortened as far as necessary. The task's report has the whole texts."""
-    for max_bytes in (MAX_RESULT_BYTES, *_TEXT_LIMITS_BYTES):
-        shortened = replace(
-            cell,
-            explanation=cell.explanation and shorten_message(cell.explanation, max_bytes),
-            advice=cell.advice and shorten_message(cell.advice, max_bytes),
-            inapplicable_step=cell.inapplicable_step and shorten_message(cell.inapplicable_step, max_bytes),
-            nodes=cell.nodes if max_bytes > _TEXT_LIMITS_BYTES[-1] else cell.nodes[:1],
-        )
-        complete = replace(result, judged_cell=msgspec.json.encode(shortened))
-        if len(pack(complete)) <= MAX_RESULT_BYTES:
-            return complete
-    return result

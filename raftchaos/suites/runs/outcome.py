@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import Attempt, SuiteEntry, SuiteRun
@@ -14,8 +14,8 @@ from raftchaos.common.errors import Halted, Refused, RevertFailed
 from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, CellStatus, MatrixCell
 from raftchaos.experiments.suites import StopReason, SuiteCounts, SuiteOutcome
-from raftchaos.suites.judging.judge import past_result, position_of
-from raftchaos.suites.runs.entry_results import judged_cell
+from raftchaos.suites.judging.history import past_result, position_of
+from raftchaos.suites.judging.judged_cell import cell_of_entry
 from raftchaos.suites.runs.order import find_blockers, is_gone, pending_entries
 
 _PASSED: Final = EXIT_CODES[Verdict.PASSED]
@@ -25,7 +25,7 @@ _EXIT_CODES_BY_SEVERITY: Final = (_PASSED, _INCOMPLETE, _FAILED)
 
 
 def run_cells(run: SuiteRun) -> list[MatrixCell]:
-    """Return all cells of a run with their acceptances, their earlier results, and the reasons why some did not run."""
+    """Return all cells of a run, with their acceptances and earlier results, but without their sentences."""
     blockers = find_blockers(run)
     cells = []
     for entry in run.entries:
@@ -41,7 +41,8 @@ def run_cells(run: SuiteRun) -> list[MatrixCell]:
                 is_gone=is_gone(run, entry),
             )
         else:
-            cell = judged_cell(entry) or _cell_without_report(entry, position)
+            judged = cell_of_entry(entry)
+            cell = _cell_without_report(entry, position) if judged is None else MatrixCell(**asdict(judged.judgment))
             cell = replace(cell, task=entry.result.task, ended_ms=entry.result.ended_ms)
         earlier = past_result(entry.history.earlier)
         cells.append(replace(cell, acceptance=entry.cell.acceptance, earlier=earlier, attempts=entry.attempts))

@@ -10,7 +10,7 @@ from raftchaos.experiments.cells import CellFinding
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import ResolvedSuite
-from raftchaos.suites.runs.entry_results import judged_cell
+from raftchaos.suites.judging.judged_cell import cell_of_entry
 from raftchaos.suites.runs.order import affected_services
 
 
@@ -83,8 +83,8 @@ def _is_still_broken(state: ClusterState, run: SuiteRun, source: SuiteEntry) -> 
     """Return whether the service that an entry of the resumed run has left broken must still be spared."""
     if source.cell is None or source.result is None or source.broken_service in (None, *run.options.repaired):
         return False
-    cell = judged_cell(source)
-    if cell is not None and cell.finding is CellFinding.UNHEALTHY_BEFORE:
+    cell = cell_of_entry(source)
+    if cell is not None and cell.judgment.finding is CellFinding.UNHEALTHY_BEFORE:
         return False  # The experiment is repeated, and would notice that again.
     # If an experiment has passed or failed on the same service since, the user had repaired it by then.
     return not any(

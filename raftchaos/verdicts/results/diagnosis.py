@@ -116,9 +116,8 @@ class ObservedFailure(_BaseDiagnosis, frozen=True, tag="observed_failure"):
     finding: ObservedService
 
 
-Diagnosis = (
-    ObservedFailure
-    | NoTimeout
+ClientDiagnosis = (
+    NoTimeout
     | LatencyAmplified
     | UnhandledError
     | NoFallback
@@ -130,6 +129,8 @@ Diagnosis = (
     | NoRecoveryUnderFault
     | FaultInFront
 )
+"""A diagnosis from the way in which the requests of a probe or a load have failed."""
+Diagnosis = ObservedFailure | ClientDiagnosis
 """Any diagnosis."""
 
 

@@ -7,13 +7,13 @@ When a run ends early, it records the cause as a keyword, such as `nodeFailed`. 
 keyword into plain words.
 """
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftchaos.cluster.state.run_reasons import REDIRECT_ENDED
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.steady_state import NotRecovered, NotRecoveredUnderFault
 from raftchaos.experiments.statuses import NODE_DRAINED, NODE_REMOVED, InterruptReason, ReasonCategory, TaskStatus
-from raftchaos.verdicts.results.tasks import RunView, TaskRow
+from raftchaos.verdicts.results.tasks import ReasonView, RunView, TaskRow
 
 _RUN_REASON_TEXTS: Final[dict[str, str]] = {
     InterruptReason.STEADY_STATE: "the service failed",
@@ -42,6 +42,19 @@ CATEGORY_HEADINGS: Final = {
 """The heading that introduces a task's reasons, for each category of reasons."""
 
 
+class VerdictFacts(NamedTuple):
+    """The parts of a `TaskRow` from which its verdict is explained."""
+
+    status: TaskStatus
+    verdict: Verdict | None
+    reason: str
+    reason_category: ReasonCategory | None
+    reasons: tuple[ReasonView, ...]
+    assertion_count: int
+    has_probes: bool
+    time_to_recovery_ms: int | None
+
+
 def status_label(task: TaskRow) -> str:
     """Return the status of a task as users read it.
 
@@ -63,13 +76,13 @@ def explain_run(run: RunView) -> str:
     return "; ".join(filter(None, (loss, explain_run_reason(run.reason))))
 
 
-def explain_task(task: TaskRow) -> str:
+def explain_task(task: TaskRow | VerdictFacts) -> str:
     """Return the reasons of a task in plain words, after the heading of their category."""
     heading = CATEGORY_HEADINGS[task.reason_category] if task.reason_category else ""
     return ": ".join(filter(None, (heading, _reason_texts(task))))
 
 
-def _reason_texts(task: TaskRow) -> str:
+def _reason_texts(task: TaskRow | VerdictFacts) -> str:
     """Join the reasons. If a service has never recovered, the evidence from the time under the fault is given once."""
     final_observations = [reason.facts["observation"] for reason in task.reasons if reason.is_of(NotRecovered)]
     return "; ".join(
@@ -82,18 +95,31 @@ def _reason_texts(task: TaskRow) -> str:
 def explain_verdict(task: TaskRow) -> str:
     """Return one line that explains the verdict of a finished task."""
     service = task.service
-    assertion_count = len(service.assertions) if service else 0
-    probes = service.probes if service else ()
+    facts = VerdictFacts(
+        status=task.status,
+        verdict=task.verdict,
+        reason=task.reason,
+        reason_category=task.reason_category,
+        reasons=task.reasons,
+        assertion_count=len(service.assertions) if service else 0,
+        has_probes=bool(service and service.probes),
+        time_to_recovery_ms=service.time_to_recovery_ms if service else None,
+    )
+    return describe_verdict(facts)
+
+
+def describe_verdict(task: VerdictFacts) -> str:
+    """Return the line of `explain_verdict` for a task of which only these facts are at hand."""
     # The verdict "failed" makes the heading "the service failed" redundant.
     clauses = [_reason_texts(task) if task.reason_category is ReasonCategory.STEADY_STATE else explain_task(task)]
     if task.status is TaskStatus.CANCELLED and task.reason != task.status:
         # In this case, `task.reason` holds the message that was given when the task was cancelled.
         clauses = [f"{task.status}: {task.reason}"]
-    if task.verdict is Verdict.PASSED and assertion_count:
-        clauses.insert(0, "all assertions hold" if assertion_count > 1 else "its assertion holds")
-    if task.verdict is Verdict.PASSED and not task.reason and (probes or not assertion_count):
+    if task.verdict is Verdict.PASSED and task.assertion_count:
+        clauses.insert(0, "all assertions hold" if task.assertion_count > 1 else "its assertion holds")
+    if task.verdict is Verdict.PASSED and not task.reason and (task.has_probes or not task.assertion_count):
         clauses.insert(0, "the service kept its steady state")
-    if service and service.time_to_recovery_ms:
-        seconds = f"{service.time_to_recovery_ms / 1000:.1f}".removesuffix(".0")
+    if task.time_to_recovery_ms:
+        seconds = f"{task.time_to_recovery_ms / 1000:.1f}".removesuffix(".0")
         clauses.append(f"it recovered {seconds} s after the last fault")
     return "; ".join(filter(None, clauses))

@@ -1,5 +1,6 @@
 """The real suite runner on the real state machine, with simulated nodes and scripted results of cells."""
 
+import contextlib
 from collections import defaultdict
 from collections.abc import Callable
 from types import SimpleNamespace
@@ -9,7 +10,6 @@ from msgspec.structs import replace
 
 from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.cluster.secrets import conceal_command
-from raftchaos.cluster.state.cells import CellResult
 from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun, SuiteRunOptions
 from raftchaos.cluster.state.task_summary import FinishedTask
@@ -19,7 +19,7 @@ from raftchaos.common.events import Event, EventType
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
+from raftchaos.experiments.cells import CellFinding, CellJudgment, CellOutcome, CellPosition
 from raftchaos.experiments.reasons.execution import NoNodeMatched
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
@@ -27,8 +27,10 @@ from raftchaos.experiments.reasons.steady_state import Confounded, DuringFaults,
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.leader.cell_recorder import CellRecorder
 from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport
 from raftchaos.node.context import PeerContext
+from raftchaos.suites.judging.judged_cell import Grounds, JudgedCell
 from raftchaos.suites.report.run_view import run_view
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
@@ -87,6 +89,9 @@ class SuiteCluster(StateMachineDriver):
         self.comparison: Comparison | Exception = Comparison()
         self.warnings = SimpleNamespace(warnings=[], unchecked_nodes=[], unchecked_objectives=[])
         self.has_reports = True
+        self.judged: list[str] = []
+        """The tasks for whose records the nodes were asked."""
+        self._recorder = CellRecorder(cast(PeerContext, _Peer(self)), self._judge, acting=lambda: True)
         self.started: list[str] = []
         """The names of the experiments whose tasks were submitted, in their order."""
         self.started_ms: list[int] = []
@@ -132,7 +137,7 @@ class SuiteCluster(StateMachineDriver):
         end_ms = self.now_ms + int(1000 * seconds)
         while not reached():
             assert self.now_ms < end_ms, f"never reached: {self.started}"
-            self._record_cells()
+            self.record_cells()
             round_of_runner = self._runner.advance()
             try:
                 round_of_runner.send(None)  # Nothing that it awaits here has to wait.
@@ -147,7 +152,6 @@ class SuiteCluster(StateMachineDriver):
             resolve_pods=self._resolve,
             check_targets=self._check_targets,
             ask_for_warnings=self._ask_for_warnings,
-            reported_cell=self._reported_cell,
         )
         return SuiteRunner(cast(PeerContext, _Peer(self)), support, acting=lambda: True)
 
@@ -172,29 +176,27 @@ class SuiteCluster(StateMachineDriver):
                 planned[index] = replace(command, summary=summary)
         return planned
 
-    def _record_cells(self) -> None:
+    def record_cells(self) -> None:
+        """Let the leader judge the cells of the tasks that have finished."""
         for stored in [stored for stored in self.state.cells.values() if stored.awaits_result]:
-            summary = self.result(stored.task)
-            cell = self._cell(summary)
-            result = CellResult(summary.id, summary.ended_ms, cell.verdict or summary.verdict, cell.outcome.value)
-            history = stored.history.after(result, is_conclusive=cell.is_conclusive)
-            self.must(c.RecordCellResult(self.term, summary.id, history))
+            with contextlib.suppress(StopIteration):
+                self._recorder.record(stored).send(None)
 
-    def _cell(self, summary: FinishedTask) -> MatrixCell:
-        service, dependency, fault = summary.name.split("-", 2)
+    async def _judge(self, position: CellPosition, summary: FinishedTask) -> JudgedCell:
+        self.judged.append(summary.id)
+        if not self.has_reports:
+            raise TimeoutError
         result = self._results[summary.id] if summary.status is TaskStatus.COMPLETED else NO_EVIDENCE
-        return MatrixCell(
-            position=CellPosition(service, dependency, FaultKind(fault)),
+        judgment = CellJudgment(
+            position=position,
             experiment=summary.name,
             outcome=result.outcome,
             finding=result.finding,
             task=summary.id,
             verdict=result.verdict,
-            advice="Set a timeout. " * 400,
         )
-
-    async def _reported_cell(self, summary: FinishedTask) -> MatrixCell | None:
-        return self._cell(summary) if self.has_reports else None
+        grounds = Grounds(status=summary.status, verdict=summary.verdict, explanation=summary.explanation)
+        return JudgedCell(judgment, grounds)
 
     async def _compare(self, suite: ResolvedSuite) -> Comparison:
         if isinstance(self.comparison, Exception):
@@ -230,3 +232,6 @@ class _Peer:
 
     async def propose(self, command: c.Command) -> Any:
         return SimpleNamespace(result=self._cluster.do(conceal_command(self.state, command)))
+
+    async def write(self, command: c.Command) -> None:
+        self._cluster.must(command)

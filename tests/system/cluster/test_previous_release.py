@@ -30,8 +30,8 @@ from tests.support.processes.http_traffic import Sampler, Upstream, probe
 from tests.support.processes.installed_peer import InstalledPeer, run
 from tests.support.processes.kept_alive import KeptAliveHttp, Outcome, SteadyTraffic
 
-PREVIOUS_VERSION: Final = "0.4.0"
-PREVIOUS_COMMIT: Final = "d5dd9402b"
+PREVIOUS_VERSION: Final = "0.5.0"
+PREVIOUS_COMMIT: Final = "a61f8fd94"
 COMMIT_OF_0_3_0: Final = "ebe5307d8"
 WHEEL_SOURCES: Final = ("raftchaos", "cli", "setup.cfg", "pyproject.toml", "README.md", "LICENSE")
 LONG_FAULT_SECONDS: Final = 90

@@ -1,13 +1,13 @@
 """Handlers that keep the results of the cells of the result matrix.
 
 A cell's outcome follows from the report of its task, which exists only once the task has finished. So the end of a task
-merely notes it in its cell. The leader then collects the report, and proposes the cell's new history.
+merely notes it in its cell. The leader then collects the report, and proposes the judged cell and its history.
 """
 
 from msgspec.structs import replace
 
 from raftchaos.cluster.state import results
-from raftchaos.cluster.state.cells import MAX_CELLS_BYTES, StoredCell
+from raftchaos.cluster.state.cells import MAX_CELLS_BYTES, MAX_JUDGED_CELL_BYTES, MAX_JUDGED_CELLS_BYTES, StoredCell
 from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine import commands
@@ -60,16 +60,30 @@ def note_finished_task(transaction: Transaction, task: Task) -> None:
 
 
 def record_cell_result(transaction: Transaction, command: commands.RecordCellResult) -> CommandResult:
-    """Store the history that the leader has computed for a cell, unless the cell has changed since."""
+    """Store a judged cell and the history that it leads to, unless the cell has changed since."""
     cell = next((cell for cell in transaction.cells.values() if cell.task == command.task), None)
     if cell is None or not cell.awaits_result:
         return results.refuse(results.CONFLICT, f"no cell awaits the result of the task {results.quoted(command.task)}")
     updated = replace(cell, history=command.history)
     if updated.awaits_result:
         return results.refuse(results.USAGE, f"the history does not end with the task {cell.task}")
+    if command.judged_cell is not None:
+        if len(command.judged_cell) > MAX_JUDGED_CELL_BYTES:
+            return results.refuse(results.USAGE, f"the cell of the task {cell.task} is too large")
+        _put_judged_cell(transaction, cell.task, command.judged_cell)
     transaction.cells.put(cell.key, updated)
     _drop_oldest(transaction)
     return results.ok(task=cell.task)
+
+
+def _put_judged_cell(transaction: Transaction, task: str, judged_cell: bytes) -> None:
+    judged_cells = transaction.judged_cells
+    judged_cells.put(task, judged_cell)
+    total_bytes = sum(len(pack(item)) for item in judged_cells.items())
+    while total_bytes > MAX_JUDGED_CELLS_BYTES:
+        oldest = next(iter(judged_cells.items()))
+        judged_cells.drop(oldest[0])
+        total_bytes -= len(pack(oldest))
 
 
 def _drop_oldest(transaction: Transaction) -> None:

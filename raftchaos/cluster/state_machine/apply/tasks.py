@@ -495,6 +495,8 @@ def _trim_history(transaction: Transaction) -> None:
     while len(transaction.finished_tasks) > limits.MAX_FINISHED_TASKS:
         oldest_task_id = next(iter(transaction.finished_tasks))
         transaction.finished_tasks.drop(oldest_task_id)
+        if oldest_task_id in transaction.judged_cells:
+            transaction.judged_cells.drop(oldest_task_id)
         transaction.retired_task_hashes.put(task_summary.hash_task_id(oldest_task_id), None)
     while len(transaction.retired_task_hashes) > limits.MAX_RETIRED_TASK_IDS:
         transaction.retired_task_hashes.drop(next(iter(transaction.retired_task_hashes)))

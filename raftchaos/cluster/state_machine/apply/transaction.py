@@ -130,6 +130,7 @@ class Transaction:
     objectives = _Table[str, StoredObjective]()
     catalogs = _Table[str, Catalog]()
     cells = _Table[CellKey, StoredCell]()
+    judged_cells = _Table[str, bytes]()
     damage = _Table[DamageKey, StoredDamage]()
     suites = _Table[str, SavedSuite]()
     suite_runs = _Table[str, SuiteRun]()

@@ -6,12 +6,21 @@ from typing import Any
 import aiohttp
 import pytest
 
-from raftchaos.cluster.state_machine.commands import NodeFailed
+from raftchaos.api import finished_reports
+from raftchaos.cluster.state.cells import CellHistory, CellResult
+from raftchaos.cluster.state_machine.commands import NodeFailed, RecordCellResult
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.records.record import unpack
-from raftchaos.experiments.cells import CellPosition, FaultKind
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cells import CellJudgment, CellOutcome, CellPosition, FaultKind
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.node.observation.report_collector import ReportCollector
+from raftchaos.suites.judging.judged_cell import Grounds, JudgedCell, encode_cell
+from raftchaos.suites.report.cell_text import worded_cell
+from raftchaos.verdicts.results.report import TaskReport
 from raftchaos.verdicts.task_records.task_history import TaskRecord, TaskWithRuns, build_record
 from tests.support.api.plain_http import insecure_client
 from tests.support.fakes.fake_peer import TERM, ServedPeers, TaskDriver
@@ -56,7 +65,10 @@ async def test_a_report_has_the_whole_task_and_names_the_missing_nodes(
 
 
 @pytest.mark.parametrize("has_record", [True, False])
-async def test_a_report_carries_its_cell(served: ServedPeers, document: dict[str, object], has_record: bool) -> None:
+async def test_a_report_carries_its_cell_even_if_no_leader_judges_it(
+    served: ServedPeers, document: dict[str, object], has_record: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(finished_reports, "JUDGMENT_WAIT_SECONDS", 0.05)
     position = CellPosition("shop", "payments", FaultKind.SLOW)
     metadata = {"name": "slow-payments", "annotations": position.to_annotations()}
     await _run_to_end(served, {**document, "metadata": metadata})
@@ -67,6 +79,29 @@ async def test_a_report_carries_its_cell(served: ServedPeers, document: dict[str
     assert (report.experiment is not None) == has_record
     assert report.cell is not None
     assert (report.cell.position, report.cell.task) == (position, "t")
+
+
+async def test_a_report_waits_for_the_cell_that_the_leader_judges(
+    served: ServedPeers, document: dict[str, object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    position = CellPosition("shop", "payments", FaultKind.SLOW)
+    metadata = {"name": "slow-payments", "annotations": position.to_annotations()}
+    await _run_to_end(served, {**document, "metadata": metadata})
+    judgment = CellJudgment(position=position, experiment="slow-payments", outcome=CellOutcome.RESUMED, restarts=7)
+    grounds = Grounds(status=TaskStatus.COMPLETED, verdict=Verdict.PASSED, explanation=Explanation())
+    history = CellHistory(CellResult("t", 1, Verdict.PASSED, judgment.outcome.value))
+    command = RecordCellResult(TERM, "t", history, encode_cell(JudgedCell(judgment, grounds)))
+    collect = ReportCollector.collect
+
+    async def collect_before_the_leader(*arguments: Any) -> TaskReport:
+        report = await collect(*arguments)
+        asyncio.get_running_loop().call_soon(served.log.append, command)
+        return report
+
+    monkeypatch.setattr(ReportCollector, "collect", collect_before_the_leader)
+    async with insecure_client(served.addresses[:1]) as client:
+        report = await client.report("t")
+    assert report.cell == worded_cell(JudgedCell(judgment, grounds))
 
 
 async def test_a_client_waits_for_a_report_as_long_as_the_analyst_may_take(

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.admission import admission, capability
 from raftchaos.cluster.state import targeting
 from raftchaos.cluster.state.access import Access, ApiToken, JoinToken, NodeIdentity, TrustedAuthority
-from raftchaos.cluster.state.cells import MAX_CELLS_BYTES
+from raftchaos.cluster.state.cells import MAX_CELLS_BYTES, MAX_JUDGED_CELLS_BYTES
 from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
 from raftchaos.cluster.state.damage import MAX_DAMAGE_BYTES
 from raftchaos.cluster.state.dedup import ResultCache
@@ -167,7 +167,8 @@ def test_the_largest_state_fits_a_snapshot() -> None:
         notices={f"{index}": _largest_notice(index) for index in range(limits.MAX_PENDING_NOTICES)},
     )
     packed = snapshot.pack(snapshot.Snapshot(2**60, state, cache))
-    assert len(packed) + limits.MAX_ACTIVE_STATE_BYTES + MAX_CELLS_BYTES + MAX_DAMAGE_BYTES <= MAX_SNAPSHOT_BYTES
+    cell_bytes = MAX_CELLS_BYTES + MAX_JUDGED_CELLS_BYTES
+    assert len(packed) + limits.MAX_ACTIVE_STATE_BYTES + cell_bytes + MAX_DAMAGE_BYTES <= MAX_SNAPSHOT_BYTES
 
 
 def _largest_notice(index: int) -> Notice:

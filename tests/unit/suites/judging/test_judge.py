@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
@@ -38,14 +37,14 @@ from raftchaos.measurements.probe_failures import ProbeFailure, ResponseTimeout,
 from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.reports import fixes
 from raftchaos.reports.junit import Status
-from raftchaos.suites.judging.judge import judge_cell
 from raftchaos.suites.report import formats, labels, matrix_text
 from raftchaos.suites.report.history_text import history_notes
-from raftchaos.verdicts.assembly.task_views import _observed_service, reason_view
+from raftchaos.verdicts.assembly.task_views import reason_view
 from raftchaos.verdicts.report.junit import experiment_suite
 from raftchaos.verdicts.results.report import ProbeState, TaskReport
 from raftchaos.verdicts.results.tasks import AssertionOutcome, ObservedService
 from tests.support.report.dependency_reports import Check, database_report
+from tests.support.report.judged_cells import observed_service, shown_cell
 from tests.support.report.suite_runs import view_of
 
 DOWN = CellPosition("shop", "db", FaultKind.DOWN)
@@ -55,7 +54,7 @@ BROKEN = database_report(Check(UNAVAILABLE), Check(UNAVAILABLE))
 
 
 def observation(result: ServiceResult, cause: ServiceCause, **facts: Any) -> ObservedService:
-    return _observed_service(ServiceFinding("service shop", result, cause, dependency="db", **facts), Evaluation())
+    return observed_service(ServiceFinding("service shop", result, cause, dependency="db", **facts))
 
 
 WELL = observation(ServiceResult.SURVIVED, ServiceCause.REQUESTS_WELL)
@@ -73,7 +72,7 @@ def with_service(report: TaskReport, **fields: Any) -> TaskReport:
 
 
 def advice_on(report: TaskReport) -> str:
-    remark = matrix_text.remark_on(judge_cell(DOWN, report))
+    remark = matrix_text.remark_on(shown_cell(DOWN, report))
     assert remark is not None
     return remark.advice
 
@@ -103,7 +102,7 @@ def test_a_cell_follows_from_the_verdict_the_checks_and_the_observation(
     outcome: CellOutcome,
     finding: CellFinding | None,
 ) -> None:
-    cell = judge_cell(DOWN, recovered(verdict, failure, observed))
+    cell = shown_cell(DOWN, recovered(verdict, failure, observed))
     assert (cell.outcome, cell.finding, cell.verdict, cell.is_service_broken) == (outcome, finding, verdict, False)
     assert (matrix_text.remark_on(cell) is None) == (verdict is Verdict.PASSED)
 
@@ -119,7 +118,7 @@ def test_a_cell_follows_from_the_verdict_the_checks_and_the_observation(
 def test_a_slow_baseline_is_not_a_broken_service(failure: ProbeFailure, finding: CellFinding, is_broken: bool) -> None:
     report = recovered(Verdict.INCONCLUSIVE, failure)
     task = replace(report.task, reason_category=ReasonCategory.UNHEALTHY_BASELINE)
-    cell = judge_cell(DOWN, replace(report, task=task))
+    cell = shown_cell(DOWN, replace(report, task=task))
     assert (cell.outcome, cell.finding, cell.is_service_broken) == (CellOutcome.UNKNOWN, finding, is_broken)
 
 
@@ -134,16 +133,16 @@ def test_a_service_that_is_not_broken_is_neither_restarted_nor_skipped(
     verdict: Verdict, result: ServiceResult, cause: ServiceCause, outcome: CellOutcome
 ) -> None:
     report = recovered(verdict, None, observation(result, cause))
-    assert (judge_cell(DOWN, report).outcome, judge_cell(DOWN, report).broken_service) == (outcome, None)
+    assert (shown_cell(DOWN, report).outcome, shown_cell(DOWN, report).broken_service) == (outcome, None)
     assert "Restart" not in advice_on(report)
 
 
 def test_a_cell_counts_the_requests_of_the_source_that_saw_more_harm() -> None:
     crash = observation(ServiceResult.DEGRADED, ServiceCause.CRASHED, is_failure=True, count=5)
     seen = RequestCounts(total=400, failed=77)
-    cell = judge_cell(DOWN, recovered(Verdict.FAILED, UNAVAILABLE, replace(crash, requests=seen)))
+    cell = shown_cell(DOWN, recovered(Verdict.FAILED, UNAVAILABLE, replace(crash, requests=seen)))
     assert (cell.harm, cell.requests) == (Harm.CRASHED, seen)
-    under_tls = judge_cell(DOWN, recovered(Verdict.PASSED, SlowResponse(1500, 1000), RESUMED)).requests
+    under_tls = shown_cell(DOWN, recovered(Verdict.PASSED, SlowResponse(1500, 1000), RESUMED)).requests
     assert under_tls is not None
     assert under_tls.failed == 0 < under_tls.late < under_tls.total
 
@@ -152,10 +151,10 @@ def test_the_counts_name_their_source_and_leave_out_the_errors_that_did_not_coun
     seen = RequestCounts(total=400, failed=3)
     restarted = observation(ServiceResult.DEGRADED, ServiceCause.RESTARTED, restarts=1)
     report = recovered(Verdict.PASSED, UNAVAILABLE, replace(restarted, requests=seen))
-    remark = matrix_text.remark_on(judge_cell(DOWN, report))
+    remark = matrix_text.remark_on(shown_cell(DOWN, report))
     assert remark is not None
     assert "that the experiment itself sent" in remark.text
-    cell = judge_cell(DOWN, with_reason(report, RedirectErrorsIgnored(at_start=0, at_end=8)))
+    cell = shown_cell(DOWN, with_reason(report, RedirectErrorsIgnored(at_start=0, at_end=8)))
     assert (cell.requests, cell.are_own_requests) == (seen, False)
 
 
@@ -164,7 +163,7 @@ def test_a_long_outage_has_the_length_that_was_tried() -> None:
     (step,) = report.task.steps
     runs = tuple(replace(run, target_lost_ms=run.active_ms + 3200) for run in step.runs)
     cut_short = replace(report, task=replace(report.task, steps=(replace(step, runs=runs),)))
-    assert judge_cell(DOWN, cut_short).outage_seconds == 3
+    assert shown_cell(DOWN, cut_short).outage_seconds == 3
 
 
 def test_a_failover_without_an_open_connection_is_neither_survived_nor_failed() -> None:
@@ -172,7 +171,7 @@ def test_a_failover_without_an_open_connection_is_neither_survived_nor_failed() 
     task = replace(
         report.task, status=TaskStatus.COMPLETED, reasons=(reason_view(NoOpenConnection("dead_connections", "silent")),)
     )
-    cell = judge_cell(CellPosition("shop", "db", FaultKind.FAILOVER), replace(report, task=task))
+    cell = shown_cell(CellPosition("shop", "db", FaultKind.FAILOVER), replace(report, task=task))
     assert (cell.outcome, cell.is_service_broken) == (CellOutcome.NOT_APPLICABLE, False)
     assert matrix_text.remark_on(cell) is not None
 
@@ -183,7 +182,7 @@ def test_a_failover_without_an_open_connection_is_neither_survived_nor_failed() 
 def test_errors_that_do_not_apply_are_named_as_unchecked(verdict: Verdict, outcome: CellOutcome) -> None:
     report = recovered(verdict, None, RESUMED)
     task = replace(report.task, reasons=(reason_view(ErrorsDoNotApply("redis_error", "errors", "encrypts")),))
-    cell = judge_cell(DOWN, replace(report, task=task))
+    cell = shown_cell(DOWN, replace(report, task=task))
     assert (cell.outcome, matrix_text.remark_on(cell)) == (outcome, None)
     assert any("encrypts its calls" in note for note in matrix_text.build_table([cell]).notes)
 
@@ -201,31 +200,31 @@ def test_only_the_harmless_short_outage_of_an_idle_link_does_not_apply(
     fault: FaultKind, is_idle: bool, failure: ProbeFailure | None, applies: bool
 ) -> None:
     finding = ServiceFinding("service shop", ServiceResult.UNKNOWN, ServiceCause.FAULT_NOT_MET)
-    observed = _observed_service(finding, Evaluation(service_suspect=Suspect.IDLE_LINK if is_idle else None))
+    observed = observed_service(finding, Suspect.IDLE_LINK if is_idle else None)
     report = recovered(Verdict.INCONCLUSIVE, failure, observed)
     report = with_reason(report, FaultAffectedNothing("packet_reject", "outage 1", ""))
     task = replace(report.task, status=TaskStatus.COMPLETED, reason_category=ReasonCategory.NO_EVIDENCE)
-    cell = judge_cell(replace(DOWN, fault=fault), replace(report, task=task))
+    cell = shown_cell(replace(DOWN, fault=fault), replace(report, task=task))
     assert cell.outcome is (CellOutcome.UNKNOWN if applies else CellOutcome.NOT_APPLICABLE)
     assert any("made no call to db" in note for note in matrix_text.build_table([cell]).notes) != applies
 
 
 def test_an_instance_whose_pages_decide_its_cell_is_not_said_to_have_jobs() -> None:
-    assert judge_cell(CUT_OFF, recovered(Verdict.PASSED, None, RESUMED)).has_unchecked_work
-    assert not judge_cell(CUT_OFF, recovered(Verdict.PASSED, UNAVAILABLE, RESUMED)).has_unchecked_work
-    assert judge_cell(DOWN, recovered(Verdict.PASSED, UNAVAILABLE, RESUMED)).has_unchecked_work
+    assert shown_cell(CUT_OFF, recovered(Verdict.PASSED, None, RESUMED)).has_unchecked_work
+    assert not shown_cell(CUT_OFF, recovered(Verdict.PASSED, UNAVAILABLE, RESUMED)).has_unchecked_work
+    assert shown_cell(DOWN, recovered(Verdict.PASSED, UNAVAILABLE, RESUMED)).has_unchecked_work
 
 
 def test_an_instance_that_serves_requests_is_not_said_to_have_jobs() -> None:
     report = recovered(Verdict.PASSED, None, replace(RESUMED, requests=RequestCounts(total=40)))
-    assert not judge_cell(CUT_OFF, report).has_unchecked_work
-    assert judge_cell(DOWN, report).has_unchecked_work
+    assert not shown_cell(CUT_OFF, report).has_unchecked_work
+    assert shown_cell(DOWN, report).has_unchecked_work
 
 
 def test_neither_survival_nor_recovery_is_claimed_without_evidence() -> None:
-    unobserved = judge_cell(DOWN, recovered(Verdict.PASSED, None, observed=None))
+    unobserved = shown_cell(DOWN, recovered(Verdict.PASSED, None, observed=None))
     assert (unobserved.outcome, unobserved.verdict) == (CellOutcome.UNKNOWN, Verdict.INCONCLUSIVE)
-    assert judge_cell(DOWN, database_report(Check(UNAVAILABLE))).outcome is CellOutcome.UNKNOWN
+    assert shown_cell(DOWN, database_report(Check(UNAVAILABLE))).outcome is CellOutcome.UNKNOWN
 
 
 @pytest.mark.parametrize(
@@ -236,10 +235,10 @@ def test_a_cell_that_could_not_tell_says_why(cause: ServiceCause, stops_the_run:
     report = recovered(Verdict.INCONCLUSIVE, None, observed)
     assert advice_on(report) != observed.advice  # Another reason has decided the verdict.
     report = with_reason(report, ServiceFinding(observed.probe, observed.result, cause))
-    remark = matrix_text.remark_on(judge_cell(DOWN, report))
+    remark = matrix_text.remark_on(shown_cell(DOWN, report))
     assert remark is not None
     assert (observed.text in remark.text, remark.advice) == (True, observed.advice)
-    assert judge_cell(DOWN, report).is_service_broken == stops_the_run
+    assert shown_cell(DOWN, report).is_service_broken == stops_the_run
 
 
 @pytest.mark.parametrize(
@@ -252,7 +251,7 @@ def test_a_failure_beside_another_experiment_is_to_be_repeated_alone(cause: Serv
     reason = Confounded(failure, OtherTasksActive(NameSample(("other",), 1)))
     report = with_reason(recovered(Verdict.INCONCLUSIVE, None, observed), reason)
     assert advice_on(report) == fixes.run_alone()
-    assert judge_cell(DOWN, report).is_service_broken == stops_the_run
+    assert shown_cell(DOWN, report).is_service_broken == stops_the_run
 
 
 @pytest.mark.parametrize(
@@ -266,7 +265,7 @@ def test_a_failure_beside_another_experiment_is_to_be_repeated_alone(cause: Serv
 def test_a_broken_service_gets_the_advice_for_its_cause(cause: ServiceCause, fix: Callable[[str], str]) -> None:
     observed = observation(ServiceResult.NOT_RECOVERED, cause, is_failure=True)
     report = with_service(recovered(Verdict.FAILED, None, observed), time_to_recovery_ms=None)
-    assert judge_cell(DOWN, report).is_service_broken
+    assert shown_cell(DOWN, report).is_service_broken
     assert advice_on(report).endswith(fix("db"))
 
 
@@ -279,16 +278,16 @@ def test_a_failed_page_gets_the_advice_of_its_own_report(failure: ProbeFailure) 
 def test_a_service_that_only_the_revert_has_cured_did_not_recover_but_needs_no_restart() -> None:
     outage = OutageTooLong(FailedChecks("issues", 6, 6, UNAVAILABLE), 6000)
     report = with_reason(recovered(Verdict.FAILED, UNAVAILABLE), NotRecoveredUnderFault("failover", 130, outage))
-    cell = judge_cell(replace(DOWN, fault=FaultKind.FAILOVER), report)
+    cell = shown_cell(replace(DOWN, fault=FaultKind.FAILOVER), report)
     assert (labels.cell_label(cell), cell.is_service_broken) == ("✗ did not recover, 10 errors", False)
     assert advice_on(report) == fixes.leave_old_connections("db")
-    assert judge_cell(DOWN, with_service(report, time_to_recovery_ms=None)).is_service_broken
+    assert shown_cell(DOWN, with_service(report, time_to_recovery_ms=None)).is_service_broken
 
 
 @pytest.mark.parametrize("verdict", [Verdict.PASSED, Verdict.FAILED, Verdict.INCONCLUSIVE])
 def test_a_restart_is_always_shown(verdict: Verdict) -> None:
     observed = observation(ServiceResult.DEGRADED, ServiceCause.RESTARTED, restarts=2)
-    cell = judge_cell(DOWN, recovered(verdict, None, observed))
+    cell = shown_cell(DOWN, recovered(verdict, None, observed))
     assert "restarted" in labels.cell_label(cell)
     assert matrix_text.remark_on(cell) is not None
 
@@ -300,7 +299,7 @@ def test_a_restart_is_always_shown(verdict: Verdict) -> None:
 def test_only_an_audit_checks_the_jobs_of_a_worker(audit_passed: bool | None, label: str, is_unchecked: bool) -> None:
     report = recovered(Verdict.FAILED if audit_passed is False else Verdict.PASSED, None, RESUMED)
     audit = AssertionOutcome("audit", audit_passed, "", AssertionKind.AUDIT)
-    table = matrix_text.build_table([judge_cell(DOWN, with_service(report, assertions=(audit,)))])
+    table = matrix_text.build_table([shown_cell(DOWN, with_service(report, assertions=(audit,)))])
     assert table.rows == [["shop → db", label]]
     assert any("whether shop lost jobs" in note for note in table.notes) == is_unchecked
 
@@ -309,14 +308,14 @@ def test_a_failed_audit_is_not_called_an_assertion() -> None:
     audit = AssertionOutcome("audit", False, "", AssertionKind.AUDIT)
     report = with_service(recovered(Verdict.FAILED, None, RESUMED), assertions=(audit,))
     report = with_reason(report, WritesVerified("jobs", 9, 0, 0, True, lost=DefectiveWrites(1, ((5, 5),), 0, 0)))
-    cell = judge_cell(DOWN, replace(report, task=replace(report.task, reason_category=ReasonCategory.ASSERTION)))
+    cell = shown_cell(DOWN, replace(report, task=replace(report.task, reason_category=ReasonCategory.ASSERTION)))
     assert str(cell.explanation).startswith("of 9 confirmed writes")
 
 
 @pytest.mark.parametrize("earlier_verdict", [Verdict.PASSED, Verdict.FAILED])
 def test_a_pass_after_a_failure_is_not_presented_as_a_fix(earlier_verdict: Verdict) -> None:
     earlier = PastResult("task-1", 0, earlier_verdict, CellOutcome.RESUMED)
-    cell = replace(judge_cell(DOWN, recovered(Verdict.PASSED, None, RESUMED)), earlier=earlier)
+    cell = replace(shown_cell(DOWN, recovered(Verdict.PASSED, None, RESUMED)), earlier=earlier)
     notes = " ".join(history_notes([cell]))
     has_failed = earlier_verdict is Verdict.FAILED
     assert ("it failed, in the task task-1" in notes) == has_failed
@@ -324,24 +323,24 @@ def test_a_pass_after_a_failure_is_not_presented_as_a_fix(earlier_verdict: Verdi
 
 
 def test_a_service_that_misses_a_new_address_is_told_where_addresses_are_cached() -> None:
-    remark = matrix_text.remark_on(judge_cell(replace(DOWN, fault=FaultKind.NEW_ADDRESS), BROKEN))
+    remark = matrix_text.remark_on(shown_cell(replace(DOWN, fault=FaultKind.NEW_ADDRESS), BROKEN))
     assert remark is not None
     assert remark.advice.endswith(fixes.resolve_again("db"))
 
 
 def test_an_instance_that_degrades_counts_unless_it_was_cut_off() -> None:
     report = recovered(Verdict.PASSED, None, RESUMED)
-    assert judge_cell(CUT_OFF, report).outcome is CellOutcome.RESUMED  # The page may not need the instance.
+    assert shown_cell(CUT_OFF, report).outcome is CellOutcome.RESUMED  # The page may not need the instance.
     assert report.experiment is not None
     definition = replace(report.experiment.steady_state[0], name="instance", source_nodes=SourcePolicy.TARGETS)
     results = replace(recovered(Verdict.PASSED, UNAVAILABLE).probes[0], name="instance")
     experiment = replace(report.experiment, steady_state=(*report.experiment.steady_state, definition))
     report = replace(report, experiment=experiment, probes=(*report.probes, results))
-    assert judge_cell(DOWN, report).finding is CellFinding.ONLY_INSTANCE_DEGRADED
-    assert judge_cell(CUT_OFF, report).outcome is CellOutcome.SURVIVED
+    assert shown_cell(DOWN, report).finding is CellFinding.ONLY_INSTANCE_DEGRADED
+    assert shown_cell(CUT_OFF, report).outcome is CellOutcome.SURVIVED
     unwatched = replace(report, probes=(replace(report.probes[0], states=()), results))
-    assert judge_cell(CUT_OFF, unwatched).outcome is CellOutcome.RESUMED
-    only_instance = judge_cell(DOWN, replace(report, probes=(results, *report.probes[1:-1])))
+    assert shown_cell(CUT_OFF, unwatched).outcome is CellOutcome.RESUMED
+    only_instance = shown_cell(DOWN, replace(report, probes=(results, *report.probes[1:-1])))
     assert (only_instance.outcome, only_instance.finding) == (CellOutcome.DEGRADED, None)
 
 
@@ -353,7 +352,7 @@ def test_the_same_evidence_of_a_service_that_never_recovered_is_given_once(later
         NotRecovered(90, OutageTooLong(checks, later_outage_ms)),
     )
     report = replace(BROKEN, task=replace(BROKEN.task, reasons=tuple(map(reason_view, reasons))))
-    explanation = judge_cell(DOWN, report).explanation
+    explanation = shown_cell(DOWN, report).explanation
     assert "had not recovered 90 s after the last fault" in explanation
     assert explanation.count("was failing for") == mentions
 
@@ -366,9 +365,9 @@ def with_reason(report: TaskReport, reason: AnyReason) -> TaskReport:
 def test_a_service_is_broken_by_a_switch_unless_it_recovered_late(at_end: bool) -> None:
     report = recovered(Verdict.FAILED, None) if at_end else BROKEN
     outage = OutageTooLong(FailedChecks("issues", 6, 6, UNAVAILABLE), 6000)
-    broken = judge_cell(DOWN, with_reason(report, NotRecoveredFromRedirect(at_end, 60, outage)))
+    broken = shown_cell(DOWN, with_reason(report, NotRecoveredFromRedirect(at_end, 60, outage)))
     assert (broken.outcome, broken.is_service_broken) == (CellOutcome.NOT_RECOVERED, True)
-    late = judge_cell(DOWN, with_reason(report, NotRecoveredFromRedirect(at_end, 60)))
+    late = shown_cell(DOWN, with_reason(report, NotRecoveredFromRedirect(at_end, 60)))
     assert (late.outcome, late.is_service_broken) == (CellOutcome.DEGRADED, False)
 
 
@@ -376,13 +375,13 @@ def test_a_service_is_broken_by_a_switch_unless_it_recovered_late(at_end: bool) 
 def test_errors_at_the_end_of_a_redirect_do_not_count(failure: ProbeFailure | None, outcome: CellOutcome) -> None:
     report = with_reason(recovered(Verdict.PASSED, failure), RedirectErrorsIgnored(at_start=0, at_end=1))
     probe = replace(report.probes[0], states=(*report.probes[0].states, ProbeState.BAD, ProbeState.OK))
-    assert judge_cell(DOWN, replace(report, probes=(probe,))).outcome is outcome
+    assert shown_cell(DOWN, replace(report, probes=(probe,))).outcome is outcome
 
 
 def test_the_table_mentions_the_errors_of_a_redirect() -> None:
     report = recovered(Verdict.PASSED, None)
     disturbed = with_reason(report, RedirectErrorsIgnored(at_start=4, at_end=5))
-    cells = [judge_cell(DOWN, report), judge_cell(replace(DOWN, fault=FaultKind.ERRORS), disturbed)]
+    cells = [shown_cell(DOWN, report), shown_cell(replace(DOWN, fault=FaultKind.ERRORS), disturbed)]
     assert "did not count: shop → db, errors." in " ".join(matrix_text.build_table(cells).notes)
 
 
@@ -392,7 +391,7 @@ def untested(experiment: str, position: CellPosition) -> MatrixCell:
 
 def test_the_table_tells_an_experiment_that_has_not_run_from_an_event_that_does_not_apply() -> None:
     cells = [untested("later", CUT_OFF), untested("next", replace(DOWN, fault=FaultKind.FAILOVER))]
-    table = matrix_text.build_table([*cells, judge_cell(DOWN, BROKEN)])
+    table = matrix_text.build_table([*cells, shown_cell(DOWN, BROKEN)])
     assert table.headers == ["dependency", "long outage", "failover", "cut off"]
     assert table.rows == [
         ["shop → db", "✗ did not recover (10 s), 20 errors", "not run", ""],
@@ -408,7 +407,7 @@ def test_an_instance_is_no_long_outage_and_leaves_no_gap() -> None:
 
 @pytest.mark.parametrize("form", ["html", "markdown", "junit"])
 def test_each_report_has_the_cells_and_the_advice(form: str) -> None:
-    cells = [judge_cell(replace(DOWN, dependency="<db>"), BROKEN), untested("later", CUT_OFF)]
+    cells = [shown_cell(replace(DOWN, dependency="<db>"), BROKEN), untested("later", CUT_OFF)]
     document = formats.render_suite_run(view_of(cells), form, [BROKEN])
     for expected in ("did not recover", "not run", "long outage", "Restart shop", "Find what delays"):
         assert expected in document
@@ -417,7 +416,7 @@ def test_each_report_has_the_cells_and_the_advice(form: str) -> None:
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
 def test_the_report_has_the_details_of_each_experiment(form: str) -> None:
-    document = formats.render_suite_run(view_of([judge_cell(DOWN, BROKEN)]), form, [BROKEN])
+    document = formats.render_suite_run(view_of([shown_cell(DOWN, BROKEN)]), form, [BROKEN])
     for expected in (f"{BROKEN.task.name}: failed", "Why it failed", "Calls through the proxies", BROKEN.task.id):
         assert expected in document
 

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from raftchaos.client.messages.matrix import CellView, Matrix
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.cells import CellOutcome, CellPosition, CellStatus, FaultKind, MatrixCell, PastResult
 from raftchaos.experiments.files.submission import with_repaired
 from raftchaos.experiments.reasons.execution import DependencyStayedDown, NoOpenConnection
@@ -18,7 +17,6 @@ from raftchaos.experiments.statuses import TaskStatus, exit_code
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION, acceptance_in
 from raftchaos.experiments.validation.loader import Document, load_files, parse_submission
 from raftchaos.measurements.probe_failures import UnexpectedStatus
-from raftchaos.suites.judging.judge import with_cell
 from raftchaos.suites.report import formats, labels, matrix_text
 from raftchaos.suites.report.history_text import history_notes
 from raftchaos.suites.report.single_cell import single_cell
@@ -26,6 +24,7 @@ from raftchaos.suites.runs.outcome import cell_exit_code
 from raftchaos.verdicts.assembly.task_views import reason_view
 from raftchaos.verdicts.results.report import TaskReport
 from tests.support.report.dependency_reports import Check, database_report
+from tests.support.report.judged_cells import shown_cell
 from tests.support.report.suite_runs import view_of
 
 UNAVAILABLE = Check(UnexpectedStatus(503, ("2xx",)))
@@ -72,7 +71,9 @@ def broken_report(name: str) -> TaskReport:
 def changed_report(report: TaskReport, **task_fields: Any) -> TaskReport:
     """Return a report with other fields in its task, and with the cell that a peer would then judge."""
     task = replace(report.task, **task_fields)
-    return with_cell(replace(report, task=task), CellDefinition(*task.name.split("-")))
+    service, dependency, fault = task.name.split("-")
+    report = replace(report, task=task)
+    return replace(report, cell=shown_cell(CellPosition(service, dependency, FaultKind(fault)), report))
 
 
 def test_the_cell_is_that_of_the_report() -> None:

@@ -1,21 +1,18 @@
-"""Tests of what the suite runner learns from the running system, and of the restarts that it asks for."""
+"""Tests of what the suite runner learns from the running system."""
 
-import msgspec
 from msgspec.structs import replace
 
-from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.cluster.state.suite_runs import MAX_COMPARISON_BYTES, Comparison, EntryResult, SuiteEntry, SuiteRun
+from raftchaos.cluster.state.suite_runs import MAX_COMPARISON_BYTES, Comparison
 from raftchaos.common.errors import Busy
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.records.record import pack
 from raftchaos.common.schema.api_body import MissingNode
 from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.cells import CellOutcome, CellPosition, FaultKind, MatrixCell
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.faults.results.service_map import ServiceMap
 from raftchaos.faults.spec.resolved import ResolvedFault
-from raftchaos.leader.suite_support import compare_with_system, restart_after
+from raftchaos.leader.suite_runner import watch_and_compare
 from tests.support.core.state_machine_driver import orchestration, step
 from tests.support.core.suite_cluster import suite_of
 from tests.support.service_maps import map_of_links
@@ -38,7 +35,7 @@ def compare(suite: ResolvedSuite, *answers: ServiceMap | Busy) -> Comparison | N
         return answer
 
     async def main() -> None:
-        results.append(await compare_with_system(read_map, suite, lambda node: node != "dead"))
+        results.append(await watch_and_compare(read_map, suite, lambda node: node != "dead"))
 
     run_virtually(main)
     return results[0]
@@ -73,13 +70,3 @@ def test_the_suite_of_a_kubernetes_user_names_nothing_in_other_namespaces() -> N
     experiment = replace(selecting("shop/web"), impersonation=Impersonation("alice"))
     comparison = compare(suite_of(experiment, known=()), map_of_links("shop/web db", "shop/cart db", "bank/ledger db"))
     assert comparison == Comparison((SystemPart("shop/cart"),), 1)
-
-
-def test_a_service_is_restarted_where_it_was_seen_to_break() -> None:
-    experiment = selecting("shop")
-    position = CellPosition("shop", "db", FaultKind.SLOW)
-    cell = MatrixCell(position=position, experiment=experiment.name, outcome=CellOutcome.NOT_RECOVERED, nodes=("n2",))
-    result = EntryResult("task", 0, 1, msgspec.json.encode(cell), broken_service="shop")
-    entry = SuiteEntry(experiment.name, cell=experiment.cell, result=result)
-    restart = restart_after(ClusterState(), SuiteRun("run", "weekly", 0, suite_of(experiment), (entry,)), entry)
-    assert (restart.targets.names, restart.services) == (("n2",), ["shop"])

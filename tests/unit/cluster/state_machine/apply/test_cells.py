@@ -2,7 +2,14 @@
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state.cells import MAX_CELLS_BYTES, CellHistory, CellResult, StoredCell
+from raftchaos.cluster.state.cells import (
+    MAX_CELLS_BYTES,
+    MAX_JUDGED_CELL_BYTES,
+    MAX_JUDGED_CELLS_BYTES,
+    CellHistory,
+    CellResult,
+    StoredCell,
+)
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.cluster.state_machine.apply.cells import note_finished_task
@@ -75,9 +82,22 @@ def test_a_backup_keeps_the_cells_in_their_order() -> None:
     driver = StateMachineDriver(1)
     run_task(driver, "t1", replace(DOWN, fault="slow"))
     run_task(driver, "t2", replace(DOWN, dependency=None))
-    driver.must(c.RecordCellResult(driver.state.term, "t1", history_of(Verdict.FAILED)))
+    driver.must(c.RecordCellResult(driver.state.term, "t1", history_of(Verdict.FAILED), b"judged"))
     restored = snapshot.unpack(prepare_restored_state(driver.machine.snapshot(), driver.now_ms).state)
     assert list(restored.state.cells.items()) == list(driver.state.cells.items())
+    assert restored.state.judged_cells == {"t1": b"judged"}
+
+
+def test_the_oldest_judged_cells_make_room() -> None:
+    driver = StateMachineDriver(1)
+    largest = b"x" * MAX_JUDGED_CELL_BYTES
+    tasks = [f"t{number}" for number in range(MAX_JUDGED_CELLS_BYTES // MAX_JUDGED_CELL_BYTES + 1)]
+    for task in tasks:
+        run_task(driver, task)
+        history = CellHistory(CellResult(task, 1, Verdict.PASSED, "survived"))
+        assert_refused(driver.do(c.RecordCellResult(driver.state.term, task, history, largest + b"x")), "usage")
+        driver.must(c.RecordCellResult(driver.state.term, task, history, largest))
+    assert list(driver.state.judged_cells) == tasks[1:]
 
 
 def test_the_cells_that_ran_longest_ago_make_room() -> None:

@@ -1,0 +1,170 @@
+"""Reads from the report of a finished task the facts on which its cell is judged, and the cell's figures."""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.common.schema.reason import BaseReason
+from raftchaos.experiments.cells import (
+    CellOutcome,
+    CellPosition,
+    FaultKind,
+)
+from raftchaos.experiments.probe_summaries import RequestCounts
+from raftchaos.experiments.reasons.execution import (
+    FaultAffectedNothing,
+)
+from raftchaos.experiments.reasons.redirect import RedirectErrorsIgnored
+from raftchaos.experiments.reasons.service import ServiceFinding, ServiceResult
+from raftchaos.experiments.resolved import AssertionKind
+from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
+from raftchaos.measurements.probe_failures import ProbeFailure, SequenceFailed, SlowResponse
+from raftchaos.probes.catalog import probe_traits
+from raftchaos.probes.catalog.base import EvidenceSource, SampleKind
+from raftchaos.probes.spec.resolved import SourcePolicy
+from raftchaos.verdicts.evaluation.active_intervals import merge_intervals
+from raftchaos.verdicts.evaluation.recovery import CONFIRMATION_SECONDS
+from raftchaos.verdicts.results.report import ProbeState, ReportedProbe, TaskReport
+from raftchaos.verdicts.results.tasks import ObservedService
+
+_LOG_DELAY_SECONDS: Final = 1
+"""The time by which a fault that ran in full may look shorter in the log."""
+
+
+def has_reason(report: TaskReport, reason_type: type[BaseReason]) -> bool:
+    """Return whether the task has a reason of this type, even if that was too large to be stored whole."""
+    return any(reason.stands_for(reason_type) for reason in report.task.reasons)
+
+
+def observed_service(report: TaskReport) -> ObservedService | None:
+    """Return the worst finding of the task's `service` probes, or None if it has none."""
+    return report.task.service.observed if report.task.service else None
+
+
+def audit_results(report: TaskReport) -> set[bool]:
+    """Return whether each audit has passed, without those that were not decided."""
+    assertions = report.task.service.assertions if report.task.service else ()
+    return {audit.passed for audit in assertions if audit.kind == AssertionKind.AUDIT and audit.passed is not None}
+
+
+def has_redirect_errors(report: TaskReport) -> bool:
+    """Return whether the verdict has left out checks that failed while connections were moved."""
+    return any(reason.is_of(RedirectErrorsIgnored) for reason in report.task.reasons)
+
+
+def has_failed_a_check(report: TaskReport, probe: ReportedProbe) -> bool:
+    """Return whether a probe failed a check from the first fault on, other than at the end of a redirect."""
+    task = report.task
+    recovery_ms = task.service.time_to_recovery_ms if task.service else None
+    until_ms = None
+    is_lagging = probe_traits(probe.type).source is EvidenceSource.MONITORING
+    if has_redirect_errors(report) and recovery_ms is not None and not is_lagging:
+        # A redirect lasts at least until the recovery is confirmed.
+        until_ms = report.faults_ended_ms + recovery_ms + int(1000 * CONFIRMATION_SECONDS)
+    return ProbeState.BAD in _states_since_fault(report, probe, until_ms)
+
+
+def was_watching(report: TaskReport, probe: ReportedProbe) -> bool:
+    """Return whether a probe had results during the faults, and was never unable to run."""
+    states_during_faults = _states_since_fault(report, probe, report.faults_ended_ms)
+    return ProbeState.OK in states_during_faults and ProbeState.UNKNOWN not in _states_since_fault(report, probe)
+
+
+def _states_since_fault(
+    report: TaskReport, probe: ReportedProbe, until_ms: int | None = None
+) -> set[ProbeState | None]:
+    first = max(0, _first_fault_ms(report) - report.start_ms) // report.interval_ms
+    end = None if until_ms is None else (until_ms - report.start_ms) // report.interval_ms
+    return set(probe.states[first:end])
+
+
+def _first_fault_ms(report: TaskReport) -> int:
+    starts = (run.active_ms for step in report.task.steps for run in step.runs if run.active_ms)
+    return min(starts, default=report.task.started_ms)
+
+
+def was_only_slow(report: TaskReport) -> bool:
+    """Return whether checks failed, and all of them got the right response too late."""
+    failures = [reported.failure for probe in report.probes for reported in probe.failures]
+    return bool(failures) and all(map(_is_slow, failures))
+
+
+def _is_slow(failure: ProbeFailure) -> bool:
+    return isinstance(failure.cause if isinstance(failure, SequenceFailed) else failure, SlowResponse)
+
+
+def has_idle_link(position: CellPosition, report: TaskReport) -> bool:
+    """Return whether a short outage lacks a verdict only because a healthy service does not use the link.
+
+    `init` keeps this one event for such a link, since some services exit when an idle connection is closed.
+    """
+    task = report.task
+    observed = observed_service(report)
+    if position.fault is not FaultKind.SHORT_OUTAGE or not (task.service and observed and observed.is_link_idle):
+        return False
+    lacks_only_calls = (
+        task.status is TaskStatus.COMPLETED
+        and task.reason_category is ReasonCategory.NO_EVIDENCE
+        and any(reason.is_of(FaultAffectedNothing) or reason.is_of(ServiceFinding) for reason in task.reasons[:1])
+        and not task.service.inconclusive_reason
+        and all(assertion.passed for assertion in task.service.assertions)
+    )
+    checks = (probe for probe in report.probes if probe_traits(probe.type).samples is not SampleKind.SERVICE_ACTIVITY)
+    return lacks_only_calls and not observed.restarts and not any(has_failed_a_check(report, probe) for probe in checks)
+
+
+def has_unchecked_work(position: CellPosition, report: TaskReport, outcome: CellOutcome) -> bool:
+    """Return whether a cell's outcome could hide lost jobs, which only an audit would have seen."""
+    observed = observed_service(report)
+    claims_no_work = outcome in (CellOutcome.NOT_RECOVERED, CellOutcome.UNKNOWN, CellOutcome.NOT_APPLICABLE)
+    if observed is None or claims_no_work or audit_results(report):
+        return False
+    if position.dependency is None:
+        # Without a watched dependency, the calls of requests look like those of jobs. If a service with requests also
+        # has jobs, the cells of its dependencies say so.
+        return outcome is CellOutcome.RESUMED and observed.requests is None
+    return observed.has_unchecked_work or observed.result is ServiceResult.RESUMED
+
+
+def count_requests(report: TaskReport) -> tuple[RequestCounts | None, bool]:
+    """Return the counts of the real clients or, with True, of the experiment's own requests if those show more harm.
+
+    The `service` probe cannot read TLS. In plain HTTP it also sees the experiment's requests, so a sum would be wrong.
+    """
+    own_requests = RequestCounts()
+    for client in report.clients:
+        for period, totals in client.periods.items():
+            if client.request and period != "before":
+                late = sum(kind.count for kind in totals.most_frequent_failures if _is_slow(kind.failure))
+                own_requests = own_requests.plus(RequestCounts(totals.requests, totals.failed - late, late))
+    ignored = sum(reason.facts["atEnd"] for reason in report.task.reasons if reason.is_of(RedirectErrorsIgnored))
+    own_requests = replace(own_requests, failed=max(0, own_requests.failed - ignored))
+    observed = observed_service(report)
+    seen_requests = observed.requests if observed else None
+    if own_requests.total and (seen_requests is None or own_requests.bad > seen_requests.bad):
+        return own_requests, True
+    return seen_requests, False
+
+
+def nodes_of_service(report: TaskReport) -> tuple[str, ...]:
+    """Return where the service was observed. That is not where the fault was, if its dependency was restarted."""
+    definitions = report.experiment.steady_state if report.experiment else ()
+    sources = next((probe.source_nodes for probe in definitions if probe.watches_service), SourcePolicy.TARGETS)
+    if sources is SourcePolicy.ONE:
+        candidates = next(probe.preferred_nodes for probe in definitions if probe.watches_service)
+        return candidates if len(candidates) == 1 else ()
+    if isinstance(sources, SourcePolicy):
+        return report.task.targets
+    return sources.names
+
+
+def outage_seconds(position: CellPosition, report: TaskReport) -> float | None:
+    """Return how long the dependency of a long outage has refused connections, or None for any other cell."""
+    is_long_outage = position.fault is FaultKind.DOWN and position.dependency is not None
+    runs = [run for step in report.task.steps[:1] for run in step.runs if run.active_ms]
+    if report.experiment is None or not (is_long_outage and runs):
+        return None
+    intervals = merge_intervals((run.active_ms, run.faults_ended_ms) for run in runs)
+    seconds = max(end_ms - start_ms for start_ms, end_ms in intervals) / 1000
+    planned_seconds = report.experiment.steps[0].duration_seconds
+    return planned_seconds if seconds > planned_seconds - _LOG_DELAY_SECONDS else max(1, round(seconds))

@@ -1,0 +1,109 @@
+"""A judged cell, and the form in which the cluster stores it. It holds codes and figures, and no sentences."""
+
+from collections.abc import Iterator
+
+import msgspec
+from msgspec.structs import replace
+
+from raftchaos.cluster.state.cells import MAX_JUDGED_CELL_BYTES
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.suite_runs import SuiteEntry
+from raftchaos.common.records.record import Count, Record, pack, unpack
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cells import CellJudgment, MatrixCell
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.service import ServiceFinding, Suspect
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.verdicts.results.diagnosis import ClientDiagnosis
+
+
+class ObservedCause(Record, frozen=True, tag="observed"):
+    """The `service` probe has seen what decided the verdict."""
+
+    finding: ServiceFinding
+    suspect: Suspect | None
+    has_audit: bool
+
+
+class DiagnosedCause(Record, frozen=True, tag="diagnosed"):
+    """The experiment's own requests have failed in a known way."""
+
+    diagnosis: ClientDiagnosis
+
+
+class OtherTasksCause(Record, frozen=True, tag="otherTasks"):
+    """The faults of other experiments may explain what was seen."""
+
+
+Cause = ObservedCause | DiagnosedCause | OtherTasksCause
+
+
+class Grounds(Record, frozen=True, kw_only=True, omit_defaults=True):
+    """The facts from which a cell is explained. They are copied from its task, which the cell may outlive."""
+
+    status: TaskStatus
+    verdict: Verdict
+    """The task's verdict. The cell is inconclusive if the task has passed without evidence."""
+    explanation: Explanation
+    assertion_count: Count = 0
+    has_probes: bool = False
+    time_to_recovery_ms: int | None = None
+    cause: Cause | None = None
+    """What the advice is for, or None if nothing more specific than the cell's finding is known."""
+    is_link_idle: bool = False
+    """Whether the event does not apply because the service makes no use of the dependency."""
+
+
+class JudgedCell(Record, frozen=True):
+    """The one result of a cell's task, which the cell's history, its suite run and the task's report all take."""
+
+    judgment: CellJudgment
+    grounds: Grounds | None
+    """None for a cell that 0.5.0 has stored. Its judgment is a `MatrixCell`, which has the sentences."""
+
+
+def encode_cell(cell: JudgedCell) -> bytes | None:
+    """Return a cell as it is stored, without the details that make it too large, or None if it cannot fit."""
+    encodings = map(pack, _ever_shorter(cell))
+    return next((encoded for encoded in encodings if len(encoded) <= MAX_JUDGED_CELL_BYTES), None)
+
+
+def _ever_shorter(cell: JudgedCell) -> Iterator[JudgedCell]:
+    yield cell
+    without_cause = replace(cell, grounds=cell.grounds and replace(cell.grounds, cause=None))
+    yield without_cause
+    # The nodes go last, because a broken service is restarted on them.
+    judgment = replace(cell.judgment, nodes=cell.judgment.nodes[:1])
+    yield replace(cell, judgment=judgment)
+    yield replace(without_cause, judgment=judgment)
+
+
+def decode_cell(encoded: bytes | None) -> JudgedCell | None:
+    """Return a stored cell, or None if there is none or only a later release understands it."""
+    if encoded is None:
+        return None
+    try:
+        if encoded.startswith(b"{"):  # 0.5.0 has stored its cells as JSON.
+            return JudgedCell(msgspec.json.decode(encoded, type=MatrixCell), grounds=None)
+        return unpack(encoded, JudgedCell)
+    except ValueError, msgspec.DecodeError:
+        return None
+
+
+def cell_of_entry(entry: SuiteEntry) -> JudgedCell | None:
+    """Return the cell of the latest task of a suite run's entry, if it has one."""
+    return None if entry.result is None else decode_cell(entry.result.judged_cell)
+
+
+def cell_of_task(state: ClusterState, task: str) -> JudgedCell | None:
+    """Return the cell of a finished task, or None if it is yet to be judged or the state no longer has it."""
+    if task in state.judged_cells:
+        return decode_cell(state.judged_cells[task])
+    runs = (*state.suite_runs.values(), *state.finished_suite_runs.values())
+    entries = (entry for run in runs for entry in run.entries if entry.result and entry.result.task == task)
+    return next(map(cell_of_entry, entries), None)
+
+
+def awaits_judgment(state: ClusterState, task: str) -> bool:
+    """Return whether the leader has yet to judge the cell of a finished task."""
+    return any(cell.task == task and cell.awaits_result for cell in state.cells.values())

@@ -1,0 +1,72 @@
+"""Gives a judged cell its explanation and its advice, in the words of the release that shows it."""
+
+from typing import assert_never
+
+from msgspec.structs import asdict, replace
+
+from raftchaos.experiments.cells import CellFinding, MatrixCell
+from raftchaos.experiments.reasons.execution import ErrorsDoNotApply
+from raftchaos.experiments.reasons.steady_state import FaultsSurvived
+from raftchaos.reports import fixes
+from raftchaos.suites.judging.judged_cell import (
+    Cause,
+    DiagnosedCause,
+    Grounds,
+    JudgedCell,
+    ObservedCause,
+    OtherTasksCause,
+)
+from raftchaos.verdicts.assembly.task_views import reason_view
+from raftchaos.verdicts.report.diagnosis_text import describe_diagnosis
+from raftchaos.verdicts.wording.explanations import VerdictFacts, describe_verdict
+from raftchaos.verdicts.wording.sentences import describe, describe_explanation
+from raftchaos.verdicts.wording.service_sentences import advise_on_finding, describe_idle_link
+
+
+def worded_cell(judged: JudgedCell) -> MatrixCell:
+    """Return a judged cell as it is shown."""
+    return with_words(MatrixCell(**asdict(judged.judgment)), judged.grounds)
+
+
+def with_words(cell: MatrixCell, grounds: Grounds | None) -> MatrixCell:
+    """Return a cell with the sentences for its grounds, or unchanged if it has none."""
+    if grounds is None:
+        return cell
+    idle_link = describe_idle_link(cell.position.dependency) if grounds.is_link_idle else None
+    left_out_steps = (reason for reason in grounds.explanation.reasons if isinstance(reason, ErrorsDoNotApply))
+    return replace(
+        cell,
+        explanation=idle_link or _explanation(grounds, cell.finding),
+        advice=None if grounds.cause is None else _advice(grounds.cause),
+        inapplicable_step=next((describe(reason, plain=True) for reason in left_out_steps), idle_link),
+    )
+
+
+def _explanation(grounds: Grounds, finding: CellFinding | None) -> str:
+    reasons = grounds.explanation.reasons
+    # Beside a failure, the count of another probe's good checks would only confuse.
+    main_reasons = (*reasons[:1], *(reason for reason in reasons[1:] if not isinstance(reason, FaultsSurvived)))
+    facts = VerdictFacts(
+        status=grounds.status,
+        verdict=grounds.verdict,
+        reason=describe_explanation(grounds.explanation),
+        # The user of `init` has written no assertion, and the cell's label already says that the audit has failed.
+        reason_category=None if finding is CellFinding.LOST_WRITES else grounds.explanation.category,
+        reasons=tuple(map(reason_view, main_reasons)),
+        assertion_count=grounds.assertion_count,
+        has_probes=grounds.has_probes,
+        time_to_recovery_ms=grounds.time_to_recovery_ms,
+    )
+    return describe_verdict(facts)
+
+
+def _advice(cause: Cause) -> str | None:
+    match cause:
+        case ObservedCause():
+            return advise_on_finding(cause.finding, cause.suspect, has_audit=cause.has_audit)
+        case DiagnosedCause():
+            return describe_diagnosis(cause.diagnosis).advice
+        case OtherTasksCause():
+            return fixes.run_alone()
+        case _:
+            assert_never(cause)

@@ -1,0 +1,79 @@
+"""Says what a suite run does next. The leader's loop carries that out, and asks again."""
+
+from typing import Final, NamedTuple
+
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.suite_runs import Attempt, SuiteRun
+from raftchaos.cluster.state_machine import commands
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, StopReason
+from raftchaos.suites.judging.judged_cell import awaits_judgment
+from raftchaos.suites.runs import order
+from raftchaos.suites.runs.entry_results import entry_result
+from raftchaos.suites.runs.outcome import run_outcome
+
+_STOP_MESSAGES: Final = {
+    StopReason.OUT_OF_TIME: "the time window of its suite has ended",
+    StopReason.ABANDONED: "the command that started it has ended",
+}
+
+
+class Begin(NamedTuple):
+    """It is the run's turn: the suite is to be compared with the running system."""
+
+
+def next_step(state: ClusterState, run: SuiteRun, now_ms: int) -> commands.LeaderCommand | Begin | Attempt | None:
+    """Return the command that advances a run, a step for which the leader must ask the nodes, or None to wait."""
+    if run.current_task is not None:
+        return _step_during_task(state, run, run.current_task, now_ms)
+    if run.stop_reason is not None:
+        return _finish(state, run)
+    attempt = None if run.began_ms is None else order.next_attempt(run, now_ms)
+    if run.began_ms is not None and attempt is None:
+        is_complete = all(entry.attempts for entry in order.pending_entries(run))
+        return _finish(state, run) if is_complete else _stop(state, run, StopReason.OUT_OF_TIME)
+    if run.is_out_of_time(now_ms):
+        return _stop(state, run, StopReason.OUT_OF_TIME)
+    if run.lacks_lease(now_ms):
+        return _stop(state, run, StopReason.ABANDONED) if _is_abandoned(state, run, now_ms) else None
+    if attempt is None:
+        return Begin() if _may_begin(state, run) else None
+    return attempt if _may_start(state, run, attempt, now_ms) else None
+
+
+def _step_during_task(state: ClusterState, run: SuiteRun, task_id: str, now_ms: int) -> commands.LeaderCommand | None:
+    task = state.tasks.get(task_id)
+    if task is None:
+        if awaits_judgment(state, task_id):
+            return None
+        return commands.RecordSuiteResult(state.term, run.id, entry_result(state, run, now_ms))
+    is_yet_to_begin = task.status is TaskStatus.AWAITING_APPROVAL and run.stop_reason is None
+    if is_yet_to_begin and _is_abandoned(state, run, now_ms):
+        return _stop(state, run, StopReason.ABANDONED)
+    is_overdue = run.is_out_of_time(now_ms) and task.awaits_verdict
+    return _stop(state, run, StopReason.OUT_OF_TIME) if is_overdue else None
+
+
+def _may_begin(state: ClusterState, run: SuiteRun) -> bool:
+    """Return whether a run is the oldest, and the histories that it is about to copy are complete."""
+    return run.id == next(iter(state.suite_runs)) and not any(cell.awaits_result for cell in state.cells.values())
+
+
+def _may_start(state: ClusterState, run: SuiteRun, attempt: Attempt, now_ms: int) -> bool:
+    entry = run.entry(attempt.experiment)
+    assert entry is not None
+    return now_ms >= order.earliest_start_ms(run, attempt) and order.overlapping_task(state, entry) is None
+
+
+def _stop(state: ClusterState, run: SuiteRun, reason: StopReason) -> commands.StopSuiteRun:
+    return commands.StopSuiteRun(state.term, run.id, reason, _STOP_MESSAGES[reason])
+
+
+def _is_abandoned(state: ClusterState, run: SuiteRun, now_ms: int) -> bool:
+    # No renewal could arrive while the cluster had no leader.
+    could_renew = now_ms >= state.leader_ms + 1000 * SUITE_LEASE_SECONDS
+    return run.lacks_lease(now_ms) and could_renew
+
+
+def _finish(state: ClusterState, run: SuiteRun) -> commands.FinishSuiteRun:
+    return commands.FinishSuiteRun(state.term, run.id, run_outcome(state, run), run.stop_reason)

@@ -1,0 +1,28 @@
+"""Tests of the restarts that a suite run asks for."""
+
+import msgspec
+
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.suite_runs import EntryResult, SuiteEntry, SuiteRun
+from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.cells import CellOutcome, CellPosition, FaultKind, MatrixCell
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.suites.runs.restarts import restart_after
+from tests.support.core.state_machine_driver import orchestration, step
+from tests.support.core.suite_cluster import suite_of
+
+
+def selecting(service: str) -> ResolvedOrchestration:
+    faults = (ResolvedFault("packet_delay", {"service": service, "dependency": "db"}),)
+    return orchestration("parallel", step("one", faults=faults), cell=CellDefinition(service, "db", "slow"))
+
+
+def test_a_service_is_restarted_where_it_was_seen_to_break() -> None:
+    experiment = selecting("shop")
+    position = CellPosition("shop", "db", FaultKind.SLOW)
+    cell = MatrixCell(position=position, experiment=experiment.name, outcome=CellOutcome.NOT_RECOVERED, nodes=("n2",))
+    result = EntryResult("task", 0, 1, msgspec.json.encode(cell), broken_service="shop")
+    entry = SuiteEntry(experiment.name, cell=experiment.cell, result=result)
+    restart = restart_after(ClusterState(), SuiteRun("run", "weekly", 0, suite_of(experiment), (entry,)), entry)
+    assert (restart.targets.names, restart.services) == (("n2",), ["shop"])
