@@ -17,8 +17,9 @@ def __dir__() -> list[str]:
     return ["raftchaos"]
 
 
+# pytest evaluates the annotations of a fixture, so the lazily imported type is quoted.
 @pytest.fixture(scope="session")
-def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chaos]:
+def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> "Iterator[Chaos]":  # noqa: UP037
     """Put proxies in front of the tests' dependencies, and inject faults with context managers.
 
     All processes of a test run share one peer, which starts when a test first needs it.

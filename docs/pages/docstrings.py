@@ -33,6 +33,9 @@ def member_docstrings(kind: type[Struct | StrEnum]) -> dict[str, str]:
     docstrings = _attribute_docstrings(kind)
     if issubclass(kind, StrEnum):
         return {member.value: docstrings.get(member.name, "") for member in kind}
+    for base in kind.__mro__[1:]:
+        if base.__module__.startswith("raftchaos."):
+            docstrings = _attribute_docstrings(base) | docstrings
     return {field.encode_name: docstrings.get(field.name, "") for field in fields(kind)}
 
 

@@ -3,10 +3,11 @@
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from raftchaos.cluster.state.evaluation import Evaluation, StoredAssertionResult
 from raftchaos.cluster.state.task_summary import FinishedTask
-from raftchaos.common.schema.reason import Abridged
+from raftchaos.common.schema.reason import Abridged, BaseReason, code_of
 from raftchaos.experiments.cells import CellPosition, MatrixCell
 from raftchaos.experiments.probe_summaries import StoredProbeSummary
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
@@ -18,6 +19,7 @@ from raftchaos.verdicts.assembly.task_views import _observed_service
 from raftchaos.verdicts.results.report import TaskReport
 from raftchaos.verdicts.results.tasks import ObservedService, ReasonView
 
+_REASON_CODES = {code_of(reason) for reason in BaseReason.__subclasses__()}
 _FINDINGS: dict[ObservedService | None, tuple[ServiceFinding | None, Suspect | None]] = {None: (None, None)}
 """What each view of `observed_service` was made of."""
 
@@ -40,7 +42,7 @@ def _summary_of(report: TaskReport) -> FinishedTask:
     task = report.task
     service = task.service
     assert service is not None
-    finding, suspect = _FINDINGS[service.observed]
+    finding, suspect = _FINDINGS[service.observed and replace(service.observed, requests=None)]
     evaluation = Evaluation(
         service_finding=finding,
         service_suspect=suspect,
@@ -72,11 +74,11 @@ def _summary_of(report: TaskReport) -> FinishedTask:
 
 
 def _reason_of(view: ReasonView) -> AnyReason:
-    return msgspec.convert(_as_arrays({"code": view.code, **view.facts}), AnyReason)
+    return msgspec.convert(_as_stored({"code": view.code, **view.facts}), AnyReason)
 
 
-def _as_arrays(facts: Any) -> Any:
-    """Undo `BaseReason.facts`. A reason is stored as an array that begins with its code."""
-    if isinstance(facts, dict):
+def _as_stored(facts: Any) -> Any:
+    """Undo `BaseReason.facts`. Reasons and samples of names are stored as arrays, and a probe's failure as a map."""
+    if isinstance(facts, dict) and (facts.get("code") in _REASON_CODES or "first" in facts):
         facts = list(facts.values())
-    return list(map(_as_arrays, facts)) if isinstance(facts, list) else facts
+    return list(map(_as_stored, facts)) if isinstance(facts, list) else facts
