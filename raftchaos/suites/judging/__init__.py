@@ -1,19 +1,28 @@
 """Judges the cell of a finished task. The leader does that once, and stores the result.
 
-**A cell is red if its task has failed.** While the task runs, `raftchaos.verdicts.evaluation` holds the service to the
-conditions of the experiment, and the task ends with a verdict and its reasons. Judging never turns another verdict
-into a failure. It says how the service has failed, and it withholds a pass or a failure that the evidence lacks:
+**A cell is red if its task's verdict is "failed"**, unless its experiment's file accepts that, or a fault was not
+reverted. While the task runs, `raftchaos.verdicts.evaluation` holds the service to the conditions of the experiment,
+and the task ends with a verdict and its reasons. Judging never turns another verdict into a failure:
 
-| the task                       | the rule in `judge` | the cell's status                                            |
-|--------------------------------|---------------------|--------------------------------------------------------------|
-| has failed                     | `_judge_failed`     | failed (red), or accepted if its experiment's file says so   |
-| has passed                     | `_judge_passed`     | passed, or inconclusive if no request or work met the fault  |
-| has no verdict, or a fault of  | `_judge_undecided`  | inconclusive, or does not apply if the event cannot happen   |
-| it was not reverted            |                     |                                                              |
+- `_judge_failed` says how a service has failed. The cell is red, or accepted.
+- `_judge_passed` withholds a pass if no `service` probe shows that the fault was met. The cell is then inconclusive.
+- `_judge_undecided` takes all other tasks. The cell is inconclusive, or does not apply if its event cannot happen.
 
-To learn why one cell is red, take its `finding` from `raftchaos suite show NAME -o json`, and look it up in
-`_judge_failed`. Its `explanation` has the conditions that the service broke. The label, such as "hung", names the
-worst `Harm` among the finding and what the `service` probe saw. `raftchaos.experiments.cells` defines these codes.
+To learn why one cell is red, take its `finding` from `raftchaos suite show NAME -o json`. Its `explanation` has the
+conditions that the service broke. The label names the worst harm, so the first row that fits gives it:
+
+| label            | finding           | what was seen                                                              |
+|------------------|-------------------|----------------------------------------------------------------------------|
+| did not recover  | `stayedBroken`    | The service was still unhealthy when the task ended.                       |
+| failed audit     | `lostWrites`      | An audit has found writes that were lost, duplicated or reordered.         |
+| did not recover  | `stuckUnderFault` | It stayed unhealthy in a step with `until: recovered`, until the revert.   |
+| crashed          | any other         | The `service` probe saw a process exit.                                    |
+| slow recovery    | `recoveredLate`   | It was healthy again, but only after the time limit.                       |
+| hit other routes | `requestsFailed`  | The `service` probe saw harm to requests that do not need the dependency.  |
+| hung             | `requestsFailed`  | The `service` probe saw requests hang.                                     |
+| failed           | `requestsFailed`  | It broke any other condition, or the failed task could not be judged.      |
+
+`MatrixCell.status` and `MatrixCell.harm` in `raftchaos.experiments.cells` derive the color and the label's harm.
 
 - `judge` has the rules. Start reading here.
 - `evidence` reads the facts for them from the task's report.
