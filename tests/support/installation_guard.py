@@ -35,6 +35,8 @@ _TEST_SETTINGS: Final = (
     "RAFTCHAOS_TORTURE_",
 )
 """The prefixes of the variables that only the tests read."""
+_PACKAGE_SETTINGS: Final = (".config/pip/pip.conf", ".pip/pip.conf", ".npmrc", ".condarc", ".mambarc")
+"""The only files that the private home inherits. Behind a mirror, a test could install no package without them."""
 
 _MS_REC: Final = 0x4000
 _MS_SLAVE: Final = 0x8_0000
@@ -51,6 +53,7 @@ def pytest_configure(config: pytest.Config) -> None:
         if name.startswith(_HIDDEN_VARIABLES) and not name.startswith(_TEST_SETTINGS):
             patch.delenv(name)
     home = _private_folder(config)
+    _copy_package_settings(Path.home(), home)
     patch.setenv("HOME", str(home))
     patch.setenv(RUNTIME_DIR_VARIABLE, str(_private_folder(config)))
     patch.setattr(local_data_dirs, "SERVICE_DATA_DIR", home / "service")
@@ -62,6 +65,13 @@ def private_state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterato
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.getbasetemp() / "state" / uuid.uuid4().hex))
         yield
+
+
+def _copy_package_settings(real_home: Path, home: Path) -> None:
+    for name in _PACKAGE_SETTINGS:
+        if os.path.isfile(real_home / name):
+            (home / name).parent.mkdir(parents=True, exist_ok=True)
+            (real_home / name).copy(home / name)
 
 
 def _private_folder(config: pytest.Config) -> Path:
