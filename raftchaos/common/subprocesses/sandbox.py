@@ -143,9 +143,15 @@ def detect_protections() -> Protections:
 
 def _complete_lazy_imports() -> None:
     """Load what the loaded modules would import on first use, such as the part of `traceback` that formats errors."""
-    # The first offers pools of threads and processes, which a sandboxed process cannot start. The others offer the
-    # public classes, which would load nearly all of raftchaos, and numpy.
-    completed = {"concurrent.futures", "raftchaos", "raftchaos.scan"}
+    completed = {
+        # These start or inspect threads and processes, which a sandboxed process cannot do.
+        "concurrent.futures",
+        "raftchaos.common.subprocesses.spawn",
+        "raftchaos.common.system.portability",
+        # These offer the public classes, which would load nearly all of raftchaos, and numpy.
+        "raftchaos",
+        "raftchaos.scan",
+    }
     while pending := sys.modules.keys() - completed:
         completed |= pending
         for module in map(sys.modules.get, pending):
