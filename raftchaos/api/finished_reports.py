@@ -10,7 +10,7 @@ from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.experiments.cells import CellPosition
 from raftchaos.suites.judging.history import position_of
 from raftchaos.suites.judging.judge import judge_cell
-from raftchaos.suites.judging.judged_cell import awaits_judgment, cell_of_task
+from raftchaos.suites.judging.judged_cell import cell_of_task, unjudged_tasks
 from raftchaos.suites.report.cell_text import worded_cell
 from raftchaos.verdicts.results.report import TaskReport
 
@@ -27,7 +27,7 @@ async def finished_report(context: Context, summary: FinishedTask) -> TaskReport
     report = await services.reports.collect(summary, services.state, services.applied_index, context.now_ms())
     loop = asyncio.get_running_loop()
     deadline = loop.time() + JUDGMENT_WAIT_SECONDS
-    while awaits_judgment(services.state, summary.id) and loop.time() < deadline:  # noqa: ASYNC110 - short and bounded
+    while summary.id in unjudged_tasks(services.state) and loop.time() < deadline:  # noqa: ASYNC110 - bounded
         await asyncio.sleep(CATCH_UP_POLL_SECONDS)
     judged = cell_of_task(services.state, summary.id)
     if judged is None and (position := _position(context, report)):

@@ -8,17 +8,18 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from raftchaos.cluster.state.cells import StoredCell
+from raftchaos.cluster.state.cells import NOT_JUDGED
 from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
 from raftchaos.cluster.state_machine.commands import RecordCellResult
 from raftchaos.common.errors import RaftchaosError
+from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.cells import CellPosition
 from raftchaos.node.context import PeerContext
 from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.wakeups import watch_state
 from raftchaos.suites.judging.history import next_history, position_of
 from raftchaos.suites.judging.judge import judge_cell
-from raftchaos.suites.judging.judged_cell import JudgedCell, encode_cell
+from raftchaos.suites.judging.judged_cell import JudgedCell, encode_cell, unjudged_tasks
 
 _RETRY_SECONDS: Final = 1.0
 
@@ -49,29 +50,34 @@ class CellRecorder:
         """Record results until cancelled."""
         while True:
             self._wake.clear()
-            cells = self._peer.state.cells.values() if self._acting() else ()
-            cell = next((cell for cell in cells if cell.awaits_result), None)
-            if cell is None:
+            tasks = unjudged_tasks(self._peer.state) if self._acting() else {}
+            if not tasks:
                 await self._wake.wait()
                 continue
+            task, definition = next(iter(tasks.items()))
             try:
-                await self.record(cell)
+                await self.record(task, definition)
             except RaftchaosError as error:  # The next iteration or the next leader retries.
-                LOGGER.warning("the result of task=%s could not be recorded in its cell: %s", cell.task, error)
+                LOGGER.warning("the result of task=%s could not be recorded in its cell: %s", task, error)
                 await asyncio.sleep(_RETRY_SECONDS)
 
-    async def record(self, cell: StoredCell) -> None:
-        """Judge the latest task of a cell, and store the result together with the history that it leads to."""
-        state = self._peer.state
-        summary = decode_summary(state.finished_tasks[cell.task]) if cell.task in state.finished_tasks else None
-        judged = None if summary is None else await self._try_to_judge(cell, summary)
-        history = next_history(cell, summary, judged.judgment if judged else None, int(1000 * self._peer.clock.wall()))
-        await self._peer.write(
-            RecordCellResult(state.term, cell.task, history, encode_cell(judged) if judged else None)
+    async def record(self, task: str, definition: CellDefinition) -> None:
+        """Judge a task's cell, and store the result together with the history that it leads to."""
+        term = self._peer.state.term
+        encoded_summary = self._peer.state.finished_tasks.get(task)
+        summary = None if encoded_summary is None else decode_summary(encoded_summary)
+        judged = None if summary is None else await self._try_to_judge(definition, summary)
+        # Meanwhile, a later task may have become the latest of the cell.
+        cell = next(
+            (cell for cell in self._peer.state.cells.values() if cell.task == task and cell.awaits_result), None
         )
+        now_ms = int(1000 * self._peer.clock.wall())
+        history = None if cell is None else next_history(cell, summary, judged.judgment if judged else None, now_ms)
+        encoded_cell = None if judged is None else encode_cell(judged)
+        await self._peer.write(RecordCellResult(term, task, history, encoded_cell or NOT_JUDGED))
 
-    async def _try_to_judge(self, cell: StoredCell, summary: FinishedTask) -> JudgedCell | None:
-        position = position_of(cell.definition)
+    async def _try_to_judge(self, definition: CellDefinition, summary: FinishedTask) -> JudgedCell | None:
+        position = position_of(definition)
         try:
             return None if position is None else await self._judge(position, summary)
         except Exception:  # One task's data must not stop one leader after another.

@@ -19,6 +19,8 @@ MAX_JUDGED_CELL_BYTES: Final = 3 * 1024
 """The maximum size of a judged cell. The `EntryResult` of a suite run has room for that, and for its own fields."""
 MAX_JUDGED_CELLS_BYTES: Final = 256 * 1024
 """The maximum size of all judged cells, which is enough for some hundreds. A suite run keeps copies of its own."""
+NOT_JUDGED: Final = b""
+"""What is stored for a task that could not be judged, so that nobody waits for its cell."""
 
 _Name = Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
 _TaskId = Annotated[str, Meta(max_length=limits.MAX_TASK_ID_LENGTH)]

@@ -371,9 +371,10 @@ class RecordCellResult(LeaderCommand, frozen=True):
     """Store the judged cell of a finished task, and the history of the cell that awaits this result."""
 
     task: str
-    history: CellHistory
+    history: CellHistory | None
+    """None if no cell awaits this result, as when a later task of the cell has ended."""
     judged_cell: bytes | None = None
-    """None if the task could not be judged."""
+    """None only in the logs of earlier releases."""
 
 
 class StartRun(Command, frozen=True):

@@ -167,4 +167,4 @@ def outage_seconds(position: CellPosition, report: TaskReport) -> float | None:
     intervals = merge_intervals((run.active_ms, run.faults_ended_ms) for run in runs)
     seconds = max(end_ms - start_ms for start_ms, end_ms in intervals) / 1000
     planned_seconds = report.experiment.steps[0].duration_seconds
-    return planned_seconds if seconds > planned_seconds - _LOG_DELAY_SECONDS else max(1, round(seconds))
+    return float(planned_seconds if seconds > planned_seconds - _LOG_DELAY_SECONDS else max(1, round(seconds)))

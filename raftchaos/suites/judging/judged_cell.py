@@ -10,6 +10,7 @@ from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import SuiteEntry
 from raftchaos.common.records.record import Count, Record, pack, unpack
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.cells import CellJudgment, MatrixCell
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.service import ServiceFinding, Suspect
@@ -104,6 +105,18 @@ def cell_of_task(state: ClusterState, task: str) -> JudgedCell | None:
     return next(map(cell_of_entry, entries), None)
 
 
-def awaits_judgment(state: ClusterState, task: str) -> bool:
-    """Return whether the leader has yet to judge the cell of a finished task."""
-    return any(cell.task == task and cell.awaits_result for cell in state.cells.values())
+def unjudged_tasks(state: ClusterState) -> dict[str, CellDefinition]:
+    """Return the finished tasks that the leader has yet to judge, each with the definition of its cell.
+
+    A suite run needs the cell of its task even if no history awaits it. A later task of that cell may have ended
+    since, or a leader of 0.5.0 may have stored only the history.
+    """
+    tasks = {cell.task: cell.definition for cell in state.cells.values() if cell.awaits_result}
+    for run in state.suite_runs.values():
+        if run.current is None or run.current.is_restart:
+            continue
+        task = run.current.task_id(run.id)
+        entry = run.entry(run.current.experiment)
+        if entry and entry.cell and task in state.finished_tasks and task not in state.judged_cells:
+            tasks.setdefault(task, entry.cell)
+    return tasks

@@ -7,7 +7,7 @@ from raftchaos.cluster.state.suite_runs import Attempt, SuiteRun
 from raftchaos.cluster.state_machine import commands
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, StopReason
-from raftchaos.suites.judging.judged_cell import awaits_judgment
+from raftchaos.suites.judging.judged_cell import unjudged_tasks
 from raftchaos.suites.runs import order
 from raftchaos.suites.runs.entry_results import entry_result
 from raftchaos.suites.runs.outcome import run_outcome
@@ -44,7 +44,7 @@ def next_step(state: ClusterState, run: SuiteRun, now_ms: int) -> commands.Leade
 def _step_during_task(state: ClusterState, run: SuiteRun, task_id: str, now_ms: int) -> commands.LeaderCommand | None:
     task = state.tasks.get(task_id)
     if task is None:
-        if awaits_judgment(state, task_id):
+        if task_id in unjudged_tasks(state):
             return None
         return commands.RecordSuiteResult(state.term, run.id, entry_result(state, run, now_ms))
     is_yet_to_begin = task.status is TaskStatus.AWAITING_APPROVAL and run.stop_reason is None

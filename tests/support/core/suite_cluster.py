@@ -30,7 +30,7 @@ from raftchaos.experiments.suites import ResolvedSuite
 from raftchaos.leader.cell_recorder import CellRecorder
 from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport
 from raftchaos.node.context import PeerContext
-from raftchaos.suites.judging.judged_cell import Grounds, JudgedCell
+from raftchaos.suites.judging.judged_cell import Grounds, JudgedCell, unjudged_tasks
 from raftchaos.suites.report.run_view import run_view
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
@@ -178,9 +178,9 @@ class SuiteCluster(StateMachineDriver):
 
     def record_cells(self) -> None:
         """Let the leader judge the cells of the tasks that have finished."""
-        for stored in [stored for stored in self.state.cells.values() if stored.awaits_result]:
+        for task, definition in unjudged_tasks(self.state).items():
             with contextlib.suppress(StopIteration):
-                self._recorder.record(stored).send(None)
+                self._recorder.record(task, definition).send(None)
 
     async def _judge(self, position: CellPosition, summary: FinishedTask) -> JudgedCell:
         self.judged.append(summary.id)

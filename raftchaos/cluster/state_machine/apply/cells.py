@@ -61,19 +61,21 @@ def note_finished_task(transaction: Transaction, task: Task) -> None:
 
 def record_cell_result(transaction: Transaction, command: commands.RecordCellResult) -> CommandResult:
     """Store a judged cell and the history that it leads to, unless the cell has changed since."""
-    cell = next((cell for cell in transaction.cells.values() if cell.task == command.task), None)
-    if cell is None or not cell.awaits_result:
-        return results.refuse(results.CONFLICT, f"no cell awaits the result of the task {results.quoted(command.task)}")
-    updated = replace(cell, history=command.history)
-    if updated.awaits_result:
-        return results.refuse(results.USAGE, f"the history does not end with the task {cell.task}")
-    if command.judged_cell is not None:
-        if len(command.judged_cell) > MAX_JUDGED_CELL_BYTES:
-            return results.refuse(results.USAGE, f"the cell of the task {cell.task} is too large")
-        _put_judged_cell(transaction, cell.task, command.judged_cell)
-    transaction.cells.put(cell.key, updated)
-    _drop_oldest(transaction)
-    return results.ok(task=cell.task)
+    task = command.task
+    if len(command.judged_cell or b"") > MAX_JUDGED_CELL_BYTES:
+        return results.refuse(results.USAGE, f"the cell of the task {results.quoted(task)} is too large")
+    cell = next((cell for cell in transaction.cells.values() if cell.task == task and cell.awaits_result), None)
+    if cell is not None and command.history is not None:
+        updated = replace(cell, history=command.history)
+        if updated.awaits_result:
+            return results.refuse(results.USAGE, f"the history does not end with the task {task}")
+        transaction.cells.put(cell.key, updated)
+        _drop_oldest(transaction)
+    elif cell is not None or command.history is not None or task in transaction.judged_cells:
+        return results.refuse(results.CONFLICT, f"no cell awaits the result of the task {results.quoted(task)}")
+    if command.judged_cell is not None and task in transaction.finished_tasks:
+        _put_judged_cell(transaction, task, command.judged_cell)
+    return results.ok(task=task)
 
 
 def _put_judged_cell(transaction: Transaction, task: str, judged_cell: bytes) -> None:
