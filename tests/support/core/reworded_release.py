@@ -5,6 +5,7 @@ and then the message of each refusal.
 """
 
 import ast
+import importlib
 import pickle
 import re
 import sys
@@ -46,6 +47,7 @@ def _refuse_catalog_modules(event: str, arguments: tuple[object, ...]) -> None:
 def main() -> None:
     """Apply the entries from the standard input."""
     SourceFileLoader.get_code = _get_reworded_code
+    importlib.import_module("raftchaos.cluster.state_machine.machine")
     sys.addaudithook(_refuse_catalog_modules)
     machine = ReplicatedState()
     results = [machine.apply(entry) for entry in pickle.load(sys.stdin.buffer)]

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from raftchaos.api.handlers import suite_reports
+from raftchaos.cluster.state.cells import CellHistory, CellResult
 from raftchaos.cluster.state.suite_runs import Attempt, Comparison, EntryHistory, EntryResult
 from raftchaos.cluster.state_machine import commands
 from raftchaos.common.errors import NotFound, UsageError
@@ -35,7 +36,10 @@ async def _finish_a_run(served: ServedPeers, document: dict[str, object]) -> str
     driver.start("node-1")
     driver.end("node-1")
     driver.finish()
-    result = EntryResult(task, log.now_ms, 1, msgspec.json.encode(CELL), is_conclusive=True)
+    judged_cell = msgspec.json.encode(CELL)
+    history = CellHistory(CellResult(task, log.now_ms, CELL.verdict, CELL.outcome.value))
+    log.append(commands.RecordCellResult(TERM, task, history, judged_cell))
+    result = EntryResult(task, log.now_ms, 1, judged_cell, is_conclusive=True)
     log.append(commands.RecordSuiteResult(TERM, "run", result))
     log.append(commands.FinishSuiteRun(TERM, "run", SuiteOutcome(SuiteCounts(failed=1), 1)))
     return task

@@ -449,7 +449,8 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     HookAt: st.sampled_from(["start", "end", "never"]),
     Survival: st.sampled_from(["survived", "broke", "unclear", "maybe"]),
     FinishedTask: st.builds(_summary, st.sampled_from("abc"), st.sampled_from(TaskStatus), _TEXT | st.just("x" * 5000)),
-    CellHistory: st.tuples(st.none() | st.tuples(st.sampled_from("abc"), st.just(1), st.just("failed"), _TEXT)),
+    CellHistory | None: st.none()
+    | st.tuples(st.none() | st.tuples(st.sampled_from("abc"), st.just(1), st.just("failed"), _TEXT)),
     tuple[Damage, ...]: st.lists(st.tuples(_TEXT, _TEXT, _TEXT, st.none(), st.just([["missingProcesses", 1]]))),
     Catalog | None: st.none(),
     Evaluation: st.fixed_dictionaries({"broken": _REASONS}),
@@ -474,6 +475,7 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     Freeze: st.fixed_dictionaries(
         {"id": _TEXT, "fromMs": st.integers(0, 3), "toMs": st.integers(0, 2**50), "reason": _TEXT}
     ),
+    bytes | None: st.sampled_from([None, b"", b"cell"]),
     bytes: st.sampled_from([bytes(32), b"", b"x" * 32]),
     list[tuple[Pod, ...]]: st.just([[to_plain(Pod("shop", "web", "uid", "web", "n1"))]]),
     list[str]: st.lists(_TEXT, max_size=3),

@@ -2,6 +2,8 @@
 
 import contextlib
 import itertools
+import shlex
+import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -114,10 +116,15 @@ async def test_operations_that_the_scan_has_not_got_to_prevent_a_pass_and_cannot
     assert decide(result, Policy(updated_entries(result, Policy()))).verdict is Verdict.INCONCLUSIVE
 
 
+def flow_that_gets(path: str) -> str:
+    program = "import sys, urllib.request; urllib.request.urlopen(sys.argv[1]).read()"
+    return f"{shlex.join([sys.executable, '-c', program])} $URL{path}"
+
+
 async def test_a_flow_of_the_user_that_the_scan_has_not_got_to_is_listed_and_prevents_a_pass(
     api: DocumentedApi,
 ) -> None:
-    async with started(api, "/orders", flows=("curl --fail --silent $URL/teams",), openapi=None) as scan:
+    async with started(api, "/orders", flows=(flow_that_gets("/teams"),), openapi=None) as scan:
         result = scan.result()
         assert describe_gaps(result) == ("The scan did not get to GET /teams: the time was up.",)
         assert decide(result, Policy(updated_entries(result, Policy()))).verdict is Verdict.INCONCLUSIVE
@@ -127,7 +134,7 @@ async def test_a_flow_of_the_user_that_the_scan_has_not_got_to_is_listed_and_pre
 
 async def test_a_mistake_in_a_later_flow_of_the_user_keeps_the_scan_from_starting(api: DocumentedApi) -> None:
     with pytest.raises(ScanNotStarted, match="fails even without faults"):
-        async with started(api, "/orders", flows=("curl --fail --silent $URL/missing",), openapi=None):
+        async with started(api, "/orders", flows=(flow_that_gets("/missing"),), openapi=None):
             pass
 
 
