@@ -342,7 +342,7 @@ class SkippedRequest(Record, frozen=True):
     cause: Text | None = None
     """The operation that it needs, if it is left out only because that one fails."""
     broken_reference: Text | None = None
-    """The `$ref` that its request needs, and that points to nothing in the document."""
+    """The `$ref` that its request needs, and that cannot be followed."""
 
 
 class DocumentedOperation(Record, frozen=True):
@@ -355,7 +355,7 @@ class DocumentedOperation(Record, frozen=True):
     cause: Text | None = None
     """The operation that it needs, if it is left out only because that one fails."""
     broken_reference: Text | None = None
-    """The `$ref` that its request needs, and that points to nothing in the document."""
+    """The `$ref` that its request needs, and that cannot be followed."""
 
 
 class NeededRestart(Record, frozen=True, kw_only=True):

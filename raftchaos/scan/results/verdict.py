@@ -76,6 +76,8 @@ class Requirement(StrEnum):
     EVERY_WRITE = "every_write"
     """A comparison or a verification of each write."""
     EVERY_WRITING_OPERATION = "every_writing_operation"
+    READABLE_OPERATIONS = "readable_operations"
+    """An OpenAPI document in which each reference that an operation needs can be followed."""
     LOGIN = "login"
     SHARE_OF_CALLS = "share_of_calls"
     SHARE_OF_OPERATIONS = "share_of_operations"
@@ -329,6 +331,8 @@ def _is_needed_request(name: str, gap: SiteGap, result: ScanResult) -> bool:
 def _requirement_of_operation(operation: DocumentedOperation, result: ScanResult) -> Requirement | None:
     if operation.gap is Gap.NEEDS_LOGIN:
         return Requirement.LOGIN
+    if operation.broken_reference is not None:
+        return Requirement.READABLE_OPERATIONS
     if operation.writes:
         return Requirement.EVERY_WRITING_OPERATION
     # The checks of writes, such as that of races, have no trial at a reading operation.

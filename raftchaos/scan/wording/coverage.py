@@ -119,7 +119,12 @@ def _explain_skipped(entry: SkippedRequest, failing: Sequence[ScannedRequest]) -
     reference = without_backticks(entry.broken_reference)
     if reference.startswith("#"):
         return f'its $ref "{reference}" points to nothing in the OpenAPI document. Correct that reference'
-    return f'its $ref "{reference}" points to another file, which the scan does not read. Bundle the document'
+    if "://" in reference:
+        return f'its $ref "{reference}" is a URL, which the scan never loads. Refer to a local file'
+    return (
+        f'its $ref "{reference}" points to nothing that the scan can read. '
+        "Correct that reference, and give `--openapi` a file rather than a URL"
+    )
 
 
 def _explain(case: Case, result: ScanResult) -> str:

@@ -113,6 +113,10 @@ _GAPS: Final = {
     Gap.NOT_REPEATABLE: Explanation("it appears to change or destroy data", "To send it anyway, name it with `--url`"),
     Gap.OPERATION_FAILS: Explanation("no request that the scan has built works"),
     Gap.FAILS_WHEN_REPEATED: Explanation("it worked at first, but was refused later"),
+    Gap.NEVER_WROTE: Explanation(
+        "it got no error, but wrote nothing",
+        "Describe its body, or give a working request with `--url`; if it need not write, `--exclude` it",
+    ),
     Gap.NEEDS_LOGIN: Explanation("it gets 401 or 403 without a login"),
     Gap.FORBIDDEN: Explanation(
         "it gets 401 or 403", "The scan may lack a role or a scope, or the feature may be turned off"

@@ -19,6 +19,7 @@ _DEMANDS: Final = {
     Requirement.EVERY_REQUEST: "every request",
     Requirement.EVERY_WRITE: "--verify for the writes that it cannot compare",
     Requirement.EVERY_WRITING_OPERATION: "every writing operation that --exclude does not name",
+    Requirement.READABLE_OPERATIONS: "a readable definition of every operation that --exclude does not name",
     Requirement.LOGIN: "a login for the operations that get 401 or 403 without one, unless --exclude names them",
 }
 _SHARES: Final = {

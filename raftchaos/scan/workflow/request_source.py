@@ -37,7 +37,7 @@ from raftchaos.scan.workflow.environment import ScanEnvironment
 from raftchaos.scan.workloads.flows.runner import StepRequest
 from raftchaos.scan.workloads.flows.service import ServiceFlows
 from raftchaos.scan.workloads.http.requests import HttpScanRequest
-from raftchaos.scan.workloads.openapi.coverage import scanned_operations
+from raftchaos.scan.workloads.openapi.coverage import ineffective_writes, scanned_operations
 from raftchaos.scan.workloads.openapi.maker import CLEAN_UP_SECONDS, FlowMaker
 from raftchaos.scan.workloads.openapi.service import DocumentedService
 from raftchaos.scan.workloads.sources import NewRequests
@@ -354,7 +354,7 @@ class ServiceRequests:
         names = [request.name for new in self._ready for request in new.requests]
         return tuple(SkippedRequest(_early_ending(result), name) for name in names if name in self.own_names)
 
-    def operations(self, result: ScanResult) -> tuple[DocumentedOperation, ...]:
+    def operations(self, result: ScanResult, knowledge: Knowledge) -> tuple[DocumentedOperation, ...]:
         """Return all operations of the document, each with the reason why it was not scanned, if it was not."""
         if self._api is None or self.maker is None:
             return ()
@@ -364,7 +364,9 @@ class ServiceRequests:
         skipped = [SkippedRequest(_early_ending(result), operation.name) for operation in self.maker.operations]
         skipped += [SkippedRequest(Gap.REQUEST_FAILS, name) for name in self._taken_names]
         skipped += [*self.unreached_requests(result), *self.maker.skipped_requests, *self.skipped_own_requests]
-        return scanned_operations(self._api.document, self._plan.operations, scanned, skipped, result.refusals)
+        return scanned_operations(
+            self._api.document, self._plan.operations, scanned, skipped, result.refusals, ineffective_writes(knowledge)
+        )
 
 
 def _is_sequence(request: HttpScanRequest) -> bool:

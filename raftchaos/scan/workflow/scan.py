@@ -388,7 +388,7 @@ class Scan:
             self._record(dependency)
         result = await self._with_reason_for_ending(result)
         if self.source is not None:
-            result = _with_untested_requests(result, self.source)
+            result = _with_untested_requests(result, self.source, self._knowledge)
         self.result = replace(
             result,
             duration_seconds=self._preparation_seconds + result.duration_seconds,
@@ -485,7 +485,7 @@ def _check_replay(replay: Replay, selection: CheckSelection, plan: ScanPlan) -> 
             raise UsageError(f"this replay needs {check.required_option}", hint=hint)
 
 
-def _with_untested_requests(result: ScanResult, source: ServiceRequests) -> ScanResult:
+def _with_untested_requests(result: ScanResult, source: ServiceRequests, knowledge: Knowledge) -> ScanResult:
     """Add the requests and the operations that the engine has never got, because they fail or it has ended first."""
     source.announce_operations()
     completed = replace(result, requests=(*result.requests, *source.failing_requests))
@@ -496,7 +496,7 @@ def _with_untested_requests(result: ScanResult, source: ServiceRequests) -> Scan
     own_failure = Gap.REQUEST_FAILS if failing_names & source.own_names else None
     completed = replace(
         completed,
-        operations=source.operations(result),
+        operations=source.operations(result, knowledge),
         unreached_requests=source.unreached_requests(result),
         stopped_by=main_ending(result.stopped_by, own_failure),
     )

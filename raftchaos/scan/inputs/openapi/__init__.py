@@ -1,7 +1,8 @@
-"""The requests of a service, as its OpenAPI 3 or Swagger 2 document describes them. Nothing here performs I/O.
+"""The requests of a service, as its OpenAPI 3 or Swagger 2 document describes them. Only `files` performs I/O.
 
 - `loader` turns its JSON or YAML into plain data.
 - `document` interprets that, and selects its operations: one for each method of each path.
+- `files` reads a document from disk, with the files to which it refers.
 - `nouns` compares the names of collections, parameters and fields.
 - `values` lists plausible values for a schema, and `drafts` builds the request for an operation from them.
 - `encoding` turns a draft into an HTTP request.

@@ -1,13 +1,12 @@
 """Reads an OpenAPI 3 or Swagger 2 document, and selects the operations that the user wants scanned.
 
 The host in a document's `servers` is often the production system. Requests therefore go to an origin that the caller
-supplies, and only the base path is taken from the document. References to other files or URLs are never loaded.
+supplies, and only the base path is taken from the document.
 """
 
 import contextlib
 import fnmatch
 import functools
-import json
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -19,7 +18,7 @@ from raftchaos.common.schema.syntax import TextSyntaxError
 from raftchaos.probes.catalog.base import is_loopback_host, is_url
 from raftchaos.probes.catalog.http_requests import split_origin
 from raftchaos.scan.inputs.declared_requests import SAFE_METHODS
-from raftchaos.scan.inputs.openapi.loader import load
+from raftchaos.scan.inputs.openapi.loader import decode, load
 
 MAX_DOCUMENT_BYTES: Final = 16 * 1024 * 1024
 """The size of the largest document that is read. The descriptions of large public APIs have about ten megabytes."""
@@ -31,6 +30,9 @@ _MAX_MERGED_SCHEMAS: Final = 200
 _MAX_LABEL_LENGTH: Final = 1_000
 _VERSION_FIELD: Final = re.compile(r"""(?:^|[{,])\s?[ \t]*["']?(?:openapi|swagger)["']? *:""", re.MULTILINE)
 _METHODS: Final = ("get", "head", "post", "put", "patch", "delete")
+_ANY_METHOD: Final = "ANY"
+"""The method of the operation that stands for all those of a path whose definition cannot be read."""
+_URL_START: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:|//")
 
 Json = Mapping[str, Any]
 
@@ -41,7 +43,7 @@ class UnusableDefinitionError(Exception):
     def __init__(self, broken_reference: str | None = None) -> None:
         super().__init__(broken_reference)
         self.broken_reference = None if broken_reference is None else broken_reference[:_MAX_LABEL_LENGTH]
-        """The `$ref` that points to nothing in the document, if that is the cause."""
+        """The `$ref` that cannot be followed, if that is the cause."""
 
 
 @dataclass(frozen=True)
@@ -91,6 +93,13 @@ class Operation:
     """The parameters by their location and name."""
     constants: Mapping[str, str]
     """The first value of each path parameter that has an enumeration, and therefore names no record."""
+    error: UnusableDefinitionError | None = None
+    """The reason why its definition cannot be read. It then has only a method and a path."""
+
+    @classmethod
+    def unreadable(cls, method: str, path: str, error: UnusableDefinitionError) -> Operation:
+        """Return an operation for which no request can be built."""
+        return cls(method, path, definition={}, parameters={}, constants={}, error=error)
 
     @property
     def name(self) -> str:
@@ -104,6 +113,11 @@ class Operation:
 
     def _with_constants(self, path: str) -> str:
         return PATH_VARIABLE.sub(lambda match: self.constants.get(match[1], match[0]), path)
+
+    @property
+    def has_known_method(self) -> bool:
+        """Whether it is a single operation, and not the stand-in for all those of a path that cannot be read."""
+        return self.method != _ANY_METHOD
 
     @property
     def writes(self) -> bool:
@@ -134,6 +148,15 @@ class Operation:
         method, _, path = pattern.strip().rpartition(" ")
         return method.strip().upper() in ("", "*", self.method) and fnmatch.fnmatchcase(self.path, path)
 
+    def may_match(self, pattern: str) -> bool:
+        """Return whether a pattern selects this operation or, if its method is unknown, one that it may stand for."""
+        return self.matches(pattern if self.has_known_method else pattern.strip().rpartition(" ")[2])
+
+
+def is_remote(reference: str) -> bool:
+    """Return whether a `$ref` is a URL, and so names neither a part of the document nor a file beside it."""
+    return _URL_START.match(reference) is not None
+
 
 def as_mapping(value: object) -> Json:
     """Return a part of a document if it is an object, or else an empty one."""
@@ -146,6 +169,11 @@ def as_list(value: object) -> list[Any]:
 
 
 def parse_document(content: bytes | str, source: str) -> Document:
+    """Return a document that can refer to no file, such as a downloaded one. Raises like `parse_content`."""
+    return Document(parse_content(content, source))
+
+
+def parse_content(content: bytes | str, source: str) -> Json:
     """Parse a document in JSON or YAML. `source` is its name in error messages.
 
     Raises:
@@ -153,7 +181,7 @@ def parse_document(content: bytes | str, source: str) -> Document:
     """
     if len(content) > MAX_DOCUMENT_BYTES:
         raise UsageError(f"{source} has more than {MAX_DOCUMENT_BYTES:,} bytes")
-    text = content if isinstance(content, str) else content.decode(json.detect_encoding(content), errors="replace")
+    text = content if isinstance(content, str) else decode(content)
     version_field = _VERSION_FIELD.search(text)
     if version_field and text.startswith("\N{NO-BREAK SPACE}", version_field.end()):
         raise UsageError(f"{source} has no-break spaces after its colons", hint="replace them with plain spaces")
@@ -167,14 +195,19 @@ def parse_document(content: bytes | str, source: str) -> Document:
             f"{source} is not an OpenAPI 3 or Swagger 2 document with paths",
             hint="name the document itself, such as /openapi.json, and not the page that displays it",
         )
-    return Document(document)
+    return document
 
 
 class Document:
-    """A parsed document."""
+    """A parsed document.
 
-    def __init__(self, content: Json) -> None:
+    Args:
+        files: The content of each other file, by the name with which all references to it begin.
+    """
+
+    def __init__(self, content: Json, files: Json | None = None) -> None:
         self.content = content
+        self._files = {**(files or {}), "": content}
         self.is_swagger = "swagger" in content
         self.server_urls = self._read_server_urls()
         """The base URLs that it lists. They may be relative."""
@@ -185,7 +218,9 @@ class Document:
         url = local_url or next(iter(self.server_urls), "")
         path = split_origin(url)[1] if "://" in url or url.startswith("//") else url
         self.base_path = "".join(f"/{segment}" for segment in path.split("/") if segment not in ("", "."))
-        self.operations = list(self._read_operations())
+        self.all_operations = list(self._read_operations())
+        self.operations = [operation for operation in self.all_operations if operation.error is None]
+        """The operations whose definitions can be read."""
 
     def _read_server_urls(self) -> list[str]:
         content = self.content
@@ -203,23 +238,42 @@ class Document:
         return urls
 
     def _read_operations(self) -> Iterator[Operation]:
-        for path, path_item in self.content["paths"].items():
-            definitions = self.resolve_or_ignore(path_item)
-            for method in _METHODS:
-                if method not in definitions or not str(path).startswith("/"):
-                    continue
-                definition = as_mapping(definitions[method])
-                listed = [*as_list(definitions.get("parameters")), *as_list(definition.get("parameters"))]
-                parameters = {
-                    (str(parameter.get("in")), str(parameter.get("name"))): parameter
-                    for parameter in map(self.resolve_or_ignore, listed)
-                }
-                constants = {
-                    name: value
-                    for (location, name), parameter in parameters.items()
-                    if location == "path" and (value := self._enumerated_value(parameter)) is not None
-                }
-                yield Operation(method.upper(), self.base_path + path, definition, parameters, constants)
+        try:
+            paths = self.resolve(self.content["paths"])
+        except UnusableDefinitionError as error:
+            yield Operation.unreadable(_ANY_METHOD, f"{self.base_path}/", error)
+            return
+        for path, path_item in paths.items():
+            if not str(path).startswith("x-"):
+                yield from self._read_path(f"{self.base_path}/{str(path).removeprefix('/')}", path_item)
+
+    def _read_path(self, path: str, path_item: object) -> Iterator[Operation]:
+        try:
+            definitions = self.resolve(path_item)
+        except UnusableDefinitionError as error:
+            yield Operation.unreadable(_ANY_METHOD, path, error)
+            return
+        for method in _METHODS:
+            if method in definitions:
+                try:
+                    yield self._read_operation(method.upper(), path, definitions)
+                except UnusableDefinitionError as error:
+                    yield Operation.unreadable(method.upper(), path, error)
+        for method in as_mapping(definitions.get("additionalOperations")):  # OpenAPI 3.2 allows any method.
+            yield Operation.unreadable(method.upper(), path, UnusableDefinitionError())
+
+    def _read_operation(self, method: str, path: str, path_item: Json) -> Operation:
+        definition = self.resolve(path_item[method.lower()])
+        listed = [*as_list(path_item.get("parameters")), *as_list(definition.get("parameters"))]
+        parameters = {
+            (str(parameter.get("in")), str(parameter.get("name"))): parameter for parameter in map(self.resolve, listed)
+        }
+        constants = {
+            name: value
+            for (location, name), parameter in parameters.items()
+            if location == "path" and (value := self._enumerated_value(parameter)) is not None
+        }
+        return Operation(method, path, definition, parameters, constants)
 
     def _enumerated_value(self, parameter: Json) -> str | None:
         with contextlib.suppress(UnusableDefinitionError):
@@ -228,19 +282,20 @@ class Document:
         return None
 
     def select(self, options: OperationOptions) -> list[Operation]:
-        """Return the operations that the user wants scanned.
+        """Return the operations that the user wants scanned, including those that cannot be read.
 
         Raises:
             UsageError: An option matches nothing, since a mistyped exclusion would send the request. Or too many
                 operations are selected.
         """
         for pattern in (*options.included, *options.excluded):
-            if not any(operation.matches(pattern) for operation in self.operations):
+            if not any(operation.may_match(pattern) for operation in self.all_operations):
                 raise UsageError(
                     f"no operation of the OpenAPI document matches {pattern!r}",
                     hint=f"write '[METHOD ]PATH' with the whole path, such as 'GET {self.base_path}/orders/*'",
                 )
-        known_keys = {key for operation in self.operations for variable in operation.variables for key in variable[:2]}
+        variables = [variable for operation in self.all_operations for variable in operation.variables]
+        known_keys = {key for variable in variables for key in (variable.name, variable.path)}
         known_keys.update(*(operation.constants for operation in self.operations))
         if unknown_keys := options.path_values.keys() - known_keys:
             raise UsageError(
@@ -249,8 +304,8 @@ class Document:
             )
         selected = [
             operation
-            for operation in self.operations
-            if any(map(operation.matches, options.included or ["*"]))
+            for operation in self.all_operations
+            if any(map(operation.may_match, options.included or ["*"]))
             and not any(map(operation.matches, options.excluded))
         ]
         if len(selected) > _MAX_OPERATIONS:
@@ -261,32 +316,42 @@ class Document:
         return selected
 
     def resolve(self, node: object) -> Json:
-        """Follow `$ref` within the document. Raises `UnusableDefinitionError`."""
-        mapping = as_mapping(node)
-        for _ in range(_MAX_MERGED_SCHEMAS):
-            if "$ref" not in mapping:
-                return mapping
+        """Return an object, or the one to which its `$ref` leads. Raises `UnusableDefinitionError`."""
+        return self._follow(as_mapping(node), iter(range(_MAX_MERGED_SCHEMAS)))
+
+    def _follow(self, mapping: Json, remaining_steps: Iterator[int]) -> Json:
+        """Follow a chain of references. Each takes one of `remaining_steps`, so that a cycle ends."""
+        while "$ref" in mapping:
+            reference = str(mapping["$ref"])
+            if next(remaining_steps, None) is None:
+                raise UnusableDefinitionError(reference)
+            target = self._node_at(reference, remaining_steps)
             siblings = {key: value for key, value in mapping.items() if key != "$ref"}
-            mapping = {**self.node_at(str(mapping["$ref"])), **siblings}
-        raise UnusableDefinitionError
+            mapping = {**target, **siblings} if siblings else target
+        return mapping
+
+    def _node_at(self, reference: str, remaining_steps: Iterator[int]) -> Json:
+        """Return the object at a reference such as `#/components/schemas/Order` or `orders.yaml`."""
+        file, _, pointer = reference.partition("#")
+        if not reference or file not in self._files or pointer[:1] not in ("", "/"):
+            raise UnusableDefinitionError(reference)
+        target = self._files[file]
+        for key in pointer_tokens(unquote(pointer)):
+            children = {str(index): child for index, child in enumerate(as_list(target))} or as_mapping(target)
+            if key not in children:  # A whole section, such as `schemas`, may be in another file.
+                children = self._follow(children, remaining_steps)
+            if key not in children:
+                raise UnusableDefinitionError(reference)
+            target = children[key]
+        if not isinstance(target, Mapping | bool):  # A schema may be `true`.
+            raise UnusableDefinitionError(reference)
+        return as_mapping(target)
 
     def resolve_or_ignore(self, node: object) -> Json:
         """Follow `$ref` in a part that a request can do without. Return an empty object if that fails."""
         with contextlib.suppress(UnusableDefinitionError):
             return self.resolve(node)
         return {}
-
-    def node_at(self, reference: str) -> Json:
-        """Return the object at a reference such as `#/components/schemas/Order`. Raises `UnusableDefinitionError`."""
-        if not reference.startswith("#/"):
-            raise UnusableDefinitionError(reference)
-        target: Any = self.content
-        for key in pointer_tokens(unquote(reference)):
-            children = {str(index): child for index, child in enumerate(as_list(target))} or as_mapping(target)
-            if key not in children:
-                raise UnusableDefinitionError(reference)
-            target = children[key]
-        return as_mapping(target)
 
     def flatten(self, node: object, branch: int = 0) -> Json:
         """Merge a schema with all parts of its `allOf`, and with one alternative. Raises `UnusableDefinitionError`.
@@ -313,7 +378,7 @@ class Document:
 
     def success_responses(self, operation: Operation) -> dict[str, Json]:
         """Return the definitions of an operation's responses with a 2xx status, by that status."""
-        responses = as_mapping(operation.definition.get("responses"))
+        responses = self.resolve_or_ignore(operation.definition.get("responses"))
         return {
             str(key): self.resolve_or_ignore(response)
             for key, response in responses.items()

@@ -6,6 +6,7 @@ nested aliases can stand for gigabytes, so their size is added up before anythin
 The values of a schema of the type `string` are the text that was typed, even if it looks like a number.
 """
 
+import json
 import re
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
@@ -42,6 +43,11 @@ class _Node(NamedTuple):
     size: int
     """The approximate number of characters, with all aliases written out."""
     height: int
+
+
+def decode(content: bytes) -> str:
+    """Return the text of a file in UTF-8, UTF-16 or UTF-32."""
+    return content.decode(json.detect_encoding(content), errors="replace")
 
 
 def load(text: str, file: str) -> Any:

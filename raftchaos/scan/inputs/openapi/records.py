@@ -15,7 +15,6 @@ from raftchaos.scan.inputs.openapi.document import (
     Json,
     Operation,
     PathVariable,
-    UnusableDefinitionError,
     as_list,
     as_mapping,
     pointer_tokens,
@@ -249,8 +248,5 @@ def _target_of(document: Document, link: Json) -> Operation | None:
             if operation.definition.get("operationId") == link["operationId"]
         )
         return next(with_id, None)
-    try:
-        definition = document.node_at(str(link.get("operationRef")))
-    except UnusableDefinitionError:
-        return None
+    definition = document.resolve_or_ignore({"$ref": link.get("operationRef")})
     return next((operation for operation in document.operations if operation.definition is definition), None)

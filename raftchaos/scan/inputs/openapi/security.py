@@ -130,9 +130,8 @@ class LoginMethod(NamedTuple):
 def schemes_of(document: Document) -> list[Scheme]:
     """Return the schemes that a document declares, with those that most operations accept first."""
     content = document.content
-    declared = as_mapping(
-        as_mapping(content.get("components")).get("securitySchemes") or content.get("securityDefinitions")
-    )
+    components = document.resolve_or_ignore(content.get("components"))
+    declared = document.resolve_or_ignore(components.get("securitySchemes") or content.get("securityDefinitions"))
     requirements = [
         requirement for operation in document.operations for requirement in _requirements(document, operation)
     ]

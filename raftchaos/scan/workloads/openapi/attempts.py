@@ -74,7 +74,7 @@ class Failure(NamedTuple):
     cause: Operation | None = None
     """The operation that this one needs, if this one has failed only because that one has."""
     broken_reference: str | None = None
-    """The `$ref` that its request needs, and that points to nothing in the document."""
+    """The `$ref` that its request needs, and that cannot be followed."""
 
     @classmethod
     def of_repetition(cls, reply: Reply | None) -> Failure:
@@ -179,7 +179,7 @@ class Attempts:
         by_extras: dict[frozenset[Pointer], Choices] = {}
         for extent in (Extent.FULL, Extent.EXAMPLE):
             choices = replace(_first_choices(goal), extent=extent)
-            with contextlib.suppress(UnusableDefinitionError):  # An optional part may be endless, or in another file.
+            with contextlib.suppress(UnusableDefinitionError):  # An optional part may be endless, or unreadable.
                 by_extras.setdefault(build_draft(self._document, operation, goal.purpose, "", choices).extras, choices)
         return [choices for extras, choices in by_extras.items() if extras]
 

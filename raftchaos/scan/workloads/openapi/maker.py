@@ -58,8 +58,10 @@ class FlowMaker:
         self._live_sender = live_sender
         self._rate_limit = rate_limit
         taken_names = {request.name for request in given}
-        self.operations = [entry for entry in document.select(plan.operations) if entry.name not in taken_names]
+        selected = [entry for entry in document.select(plan.operations) if entry.name not in taken_names]
+        self.operations = [operation for operation in selected if operation.error is None]
         """The operations to scan."""
+        self._unreadable = [_skip_unreadable(operation, plan) for operation in selected if operation.error is not None]
         self.requests: list[HttpScanRequest] = []
         """The flows and the single requests that `next_requests` has returned."""
         self.first_sends: dict[str, Period] = live_sender.first_sends
@@ -213,7 +215,7 @@ class FlowMaker:
     @property
     def skipped_requests(self) -> list[SkippedRequest]:
         """The operations that are in no request, and will not be tried again."""
-        skipped = []
+        skipped = list(self._unreadable)
         for operation in self.operations:
             if (gap := self._gap_of(operation)) is not None:
                 cause = self._left_out[operation].cause if gap in (Gap.NO_RECORD, Gap.NOT_OWN_RECORD) else None
@@ -267,6 +269,13 @@ class FlowMaker:
             if any(role.name == operation_name for role in request.declared.roles):
                 self.has_late_change = True
                 self.on_late_change()
+
+
+def _skip_unreadable(operation: Operation, plan: ScanPlan) -> SkippedRequest:
+    assert operation.error is not None, "the operation cannot be read"
+    if operation.writes and operation.has_known_method and not plan.allow_writes:
+        return SkippedRequest(Gap.WRITES_NOT_ALLOWED, operation.name)
+    return SkippedRequest(Gap.CANNOT_BUILD, operation.name, broken_reference=operation.error.broken_reference)
 
 
 def has_own_login(session: OriginSession) -> bool:

@@ -14,6 +14,7 @@ from raftchaos.scan.inputs.declared_requests import DeclaredRequest
 from raftchaos.scan.inputs.openapi import security
 from raftchaos.scan.inputs.openapi.catalog import Catalog
 from raftchaos.scan.inputs.openapi.document import MAX_DOCUMENT_BYTES, Document, Operation, parse_document
+from raftchaos.scan.inputs.openapi.files import read_document
 from raftchaos.scan.inputs.openapi.security import Credentials
 from raftchaos.scan.inputs.plan import ScanPlan
 from raftchaos.scan.model.cases import Gap
@@ -49,7 +50,7 @@ class DocumentedService:
 
     def __init__(self, plan: ScanPlan) -> None:
         self._plan = plan
-        self._document = _read_file(plan.openapi) if isinstance(plan.openapi, Path) else None
+        self._document = read_document(plan.openapi) if isinstance(plan.openapi, Path) else None
         self._session: OriginSession | None = None
         self._credentials = plan.credentials
         self._download_headers: Mapping[str, str] = {}
@@ -260,12 +261,3 @@ def _header_choices(headers: Mapping[str, str], credentials: Credentials) -> lis
     if authorization is not None and "authorization" not in map(str.lower, headers):
         choices.insert(0 if credentials.token else 1, {**headers, "Authorization": authorization})
     return [*choices, {}] if headers else choices
-
-
-def _read_file(file: Path) -> Document:
-    try:
-        with file.open("rb") as stream:
-            content = stream.read(MAX_DOCUMENT_BYTES + 1)
-    except OSError as error:
-        raise UsageError(f"{file} cannot be read: {error.strerror}") from None
-    return parse_document(content, str(file))

@@ -2,15 +2,25 @@
 
 import json
 
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.proxy.results.calls import Call, CallOutcome
 from raftchaos.scan.inputs.openapi.document import Document, OperationOptions, parse_document
 from raftchaos.scan.model.cases import Gap, Site
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.results.scan_result import Refusal, ScanResult, SkippedRequest
 from raftchaos.scan.results.sites import CountedSite, SiteKind
+from raftchaos.scan.results.verdict import Policy, decide
 from raftchaos.scan.wording.summary import build_scan_report
-from raftchaos.scan.workloads.openapi.coverage import scanned_operations
+from raftchaos.scan.workloads.openapi.coverage import ineffective_writes, scanned_operations
+from tests.support.repeated_requests import charge, write
+from tests.support.scan_traces import call, knowledge_of, profile
 
 PATHS = ("/orders", "/orders/{id}", "/orders/search", "/orders/{id}/pay", "/refunds", "/admin/reset")
+READ = call("postgresql", "SELECT users")
+NEW_ORDER = write("INSERT orders")
+TOUCH_SESSION = write("UPDATE sessions", state="active")
 
 
 def read_document() -> Document:
@@ -45,3 +55,30 @@ def test_an_operation_does_not_count_as_scanned_if_all_of_its_requests_were_drop
     assert "Scanned 4 of 6 operations." in report.notes
     assert sum(reason.code == Gap.REQUEST_REJECTED for reason in report.reasons) == len(dropped)
     assert sum("refunds" in sentence for sentence in report.not_tested) == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "calls", "has_effect"),
+    [
+        ("POST /orders", [], False),
+        ("POST /orders", [READ], False),
+        ("POST /orders", [READ, TOUCH_SESSION], False),
+        ("POST /orders", [replace(NEW_ORDER, rows_changed=0)], False),
+        ("POST /orders", [replace(NEW_ORDER, outcome=CallOutcome.ERROR)], False),
+        ("POST /orders", [replace(NEW_ORDER, in_transaction=True), call("postgresql", "ROLLBACK")], False),
+        ("POST /orders", [TOUCH_SESSION, NEW_ORDER], True),
+        ("POST /orders", [charge()], True),
+        ("POST /orders", [call("redis", "SET")], True),
+        ("POST /orders", [call("postgresql", "CALL place_order")], True),
+        ("POST /orders/search", [READ], True),
+    ],
+)
+def test_a_write_that_never_wrote_prevents_a_pass(name: str, calls: list[Call], has_effect: bool) -> None:
+    reader = profile("GET /cart", [READ, TOUCH_SESSION, call("redis", "SET")])
+    ineffective = ineffective_writes(knowledge_of(reader, profile(name, calls, status=302)))
+
+    operations = scanned_operations(read_document(), OperationOptions(included=(name,)), [name], [], (), ineffective)
+
+    obstacles = decide(ScanResult(operations=operations), Policy()).obstacles
+    expected = [] if has_effect else [Gap.NEVER_WROTE]
+    assert [reason.code for reason in obstacles if reason.subject == name] == expected

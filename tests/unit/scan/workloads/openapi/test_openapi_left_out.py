@@ -7,11 +7,14 @@ import pytest
 
 from raftchaos.scan.inputs.openapi.document import OperationOptions
 from raftchaos.scan.model.cases import Gap
-from raftchaos.scan.results.scan_result import SkippedRequest
+from raftchaos.scan.results.scan_result import ScanResult, SkippedRequest
+from raftchaos.scan.results.verdict import Policy, Requirement, decide
 from raftchaos.scan.wording.coverage import describe_skipped
+from raftchaos.scan.workloads.openapi.coverage import scanned_operations
 from tests.support.services.documented_api import NUMBER, TEXT, Call, DocumentedApi, body_of
 
 CLOSED = {"detail": "The shop is closed."}
+MISSING = {"$ref": "cart.yaml"}
 
 
 @pytest.fixture
@@ -96,3 +99,20 @@ async def test_the_records_on_the_longest_chain_of_parents_get_the_first_flows(a
     flows = (await api.generate()).flows
     creations = [name for flow in flows for name in flow if name.startswith("POST")]
     assert [name.rpartition("/")[2] for name in creations] == ["shops", "orders", "payments", "hooks", "banners"]
+
+
+@pytest.mark.parametrize("allow_writes", [True, False])
+@pytest.mark.parametrize(("name", "definition"), [("ANY /cart", MISSING), ("GET /cart", {"get": MISSING})])
+async def test_an_operation_that_cannot_be_read_prevents_a_pass(
+    api: DocumentedApi, name: str, definition: dict[str, object], allow_writes: bool
+) -> None:
+    for path in ("/orders", "/users"):
+        api.add(f"GET {path}")
+    api.document["paths"]["/cart"] = definition
+    generation = await api.generate(allow_writes=allow_writes)
+    (sentence,) = generation.sentences
+    assert sentence.startswith(f'{name}: its $ref "cart.yaml" points to nothing that the scan can read')
+    skipped = generation.maker.skipped_requests
+    operations = scanned_operations(generation.service.document, OperationOptions(), generation.scanned, skipped)
+    obstacles = decide(ScanResult(operations=operations), Policy()).obstacles
+    assert (name, Requirement.READABLE_OPERATIONS) in [(reason.subject, reason.requirement) for reason in obstacles]

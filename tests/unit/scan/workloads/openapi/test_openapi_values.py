@@ -43,7 +43,11 @@ async def test_a_body_of_an_unknown_type_is_not_built(api: DocumentedApi) -> Non
 
 @pytest.mark.parametrize(
     ("reference", "cause"),
-    [("#/components/schemas/Fede", "points to nothing"), ("feed.yaml", "points to another file")],
+    [
+        ("#/components/schemas/Fede", "points to nothing in"),
+        ("feed.yaml", "points to nothing that the scan can read"),
+        ("https://example.com/feed.yaml", "is a URL"),
+    ],
 )
 @pytest.mark.parametrize("place", ["body", "schema", "field"])
 async def test_a_broken_reference_is_named(api: DocumentedApi, place: str, reference: str, cause: str) -> None:
