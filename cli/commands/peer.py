@@ -24,6 +24,12 @@ lazy from raftchaos.peer import start
     help="Address for toxiproxy's API; default: off. Loopback only, unless TOXIPROXY_AUTH_TOKEN is set.",
 )
 @click.option(
+    "--toxiproxy-open",
+    is_flag=True,
+    default=None,
+    help="Allow any address for --toxiproxy-listen without a token. Whoever reaches it controls its proxies.",
+)
+@click.option(
     "--toxiproxy-config",
     metavar="FILE",
     type=click.Path(),

@@ -43,6 +43,6 @@ case "$host" in *:*) host="[$host]" ;; esac
 
 set -- --toxiproxy-listen "$host:$port"
 [ -z "$config" ] || set -- "$@" --toxiproxy-config "$config"
-# Without a token, toxiproxy's API is open to anyone who can connect. The peer's own API stays on loopback.
-[ -n "${TOXIPROXY_AUTH_TOKEN-}" ] || set -- "$@" --insecure
+# Without a token, toxiproxy's API is open to anyone who can connect. The peer's own API still needs credentials.
+[ -n "${TOXIPROXY_AUTH_TOKEN-}" ] || set -- "$@" --toxiproxy-open
 exec raftchaos peer "$@"

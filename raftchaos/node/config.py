@@ -106,6 +106,8 @@ class PeerSettings:
     """The networks (in CIDR notation) from which /metrics and the scrape targets can be read without a token."""
     toxiproxy_listen: str | None = None
     """The address of the API that emulates Toxiproxy, or None to disable that API."""
+    toxiproxy_open: bool = False
+    """Whether this API may listen beyond loopback without a token, as Toxiproxy's does."""
     toxiproxy_config: Path | None = None
     """A file with the proxies that this API has from the start, in the format of Toxiproxy's `-config`."""
     toxiproxy_token: str = field(default="", repr=False)
@@ -265,7 +267,7 @@ def _check_toxiproxy(settings: PeerSettings) -> None:
             "clients can send in a header",
             hint="if the value comes from a file, remove its final line break",
         )
-    if not (token or settings.insecure or is_loopback(host)):
+    if not (token or settings.toxiproxy_open or settings.insecure or is_loopback(host)):
         raise UsageError(
             f"found the host {host} for --toxiproxy-listen, expected a loopback address such as 127.0.0.1",
             hint=f"to expose this API to other machines, set {TOXIPROXY_TOKEN_VARIABLE} to a token for its clients",

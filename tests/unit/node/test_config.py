@@ -154,7 +154,7 @@ def test_link_local_probes_are_opt_in(tmp_path: Path) -> None:
     assert peer_settings({}, read_config(write_config(tmp_path, "probe-link-local: true\n"))).probe_link_local
 
 
-def test_the_toxiproxy_api_listens_only_on_loopback_unless_the_peer_is_insecure(tmp_path: Path) -> None:
+def test_the_toxiproxy_api_listens_only_on_loopback_unless_it_is_opened(tmp_path: Path) -> None:
     assert peer_settings({}).toxiproxy_listen is None
     for address in ("127.0.0.1:8474", "localhost:8474", "[::1]:8474", "127.9.9.9:8474"):
         assert peer_settings({"toxiproxy-listen": address}).toxiproxy_listen == address
@@ -162,6 +162,8 @@ def test_the_toxiproxy_api_listens_only_on_loopback_unless_the_peer_is_insecure(
         with pytest.raises(UsageError, match="loopback"):
             peer_settings({"toxiproxy-listen": address})
         assert peer_settings({"toxiproxy-listen": address, "insecure": True}).toxiproxy_listen == address
+        opened = peer_settings({"toxiproxy-listen": address, "toxiproxy-open": True})
+        assert (opened.toxiproxy_listen, opened.insecure) == (address, False)
     for address in ("8474", "127.0.0.1", "127.0.0.1:0"):
         with pytest.raises(UsageError, match="toxiproxy-listen"):
             peer_settings({"toxiproxy-listen": address})

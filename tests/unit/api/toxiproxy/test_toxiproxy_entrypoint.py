@@ -14,9 +14,13 @@ ENTRYPOINT = REPOSITORY_ROOT / "deploy" / "image" / "entrypoint.sh"
     ("arguments", "code", "output"),
     [
         ("status -o json", 0, "status -o json"),
-        ("-host :: --port=1", 0, "peer --toxiproxy-listen [::]:1 --insecure"),
-        ("-host=", 0, "peer --toxiproxy-listen 0.0.0.0:8474 --insecure"),
-        ("-proxy-metrics -config /a", 0, "peer --toxiproxy-listen 127.0.0.1:8474 --toxiproxy-config /a --insecure"),
+        ("-host :: --port=1", 0, "peer --toxiproxy-listen [::]:1 --toxiproxy-open"),
+        ("-host=", 0, "peer --toxiproxy-listen 0.0.0.0:8474 --toxiproxy-open"),
+        (
+            "-proxy-metrics -config /a",
+            0,
+            "peer --toxiproxy-listen 127.0.0.1:8474 --toxiproxy-config /a --toxiproxy-open",
+        ),
         ("-host=0.0.0.0 -config", 2, "error: found the option -config without a value"),
         ("-seed 1", 2, "error: found the option -seed, expected"),
     ],
