@@ -11,6 +11,7 @@ from yarl import URL
 
 from raftchaos.common import limits
 from raftchaos.common.errors import Unreachable
+from raftchaos.common.network.client_tls import system_context
 from raftchaos.common.network.http_client import describe_request_error, http_session
 from raftchaos.onboarding.html_forms import HtmlPage
 from raftchaos.onboarding.http_request import HttpRequest, origin_of, resolve_link
@@ -86,7 +87,7 @@ class Browser:
         # Like a browser, the jar accepts cookies from IP addresses, and sends secure cookies to a local server.
         self._cookie_jar = aiohttp.CookieJar(unsafe=True, quote_cookie=False, treat_as_secure_origin=origin)
         self._session = http_session(
-            connector=aiohttp.TCPConnector(force_close=True),
+            connector=aiohttp.TCPConnector(ssl=system_context(), force_close=True),
             cookie_jar=self._cookie_jar,
             headers=_DEFAULT_HEADERS,
             timeout=aiohttp.ClientTimeout(total=_TIMEOUT_SECONDS),

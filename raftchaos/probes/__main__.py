@@ -16,7 +16,6 @@ import logging
 import os
 import signal
 import socket
-import ssl
 import time
 from functools import partial
 from pathlib import Path
@@ -24,6 +23,7 @@ from typing import Final
 
 from yarl import URL
 
+from raftchaos.common.network.client_tls import unverified_context
 from raftchaos.common.schema.json_paths import find_all
 from raftchaos.common.subprocesses import sandbox
 from raftchaos.common.system import logs, portability
@@ -123,7 +123,7 @@ def _preload_lazy_resources() -> None:
     URL("http://schön.example/").host_subcomponent  # noqa: B018 - This loads the Unicode tables.
     "shop.example".encode("idna")
     time.localtime()
-    ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    unverified_context()  # This loads OpenSSL's configuration.
     find_all('$[?search(@, "\\\\d")]', ["1"])
     # Keep the garbage collector from touching these objects, so that the forked helpers can share their memory.
     gc.freeze()

@@ -18,6 +18,7 @@ from typing import Final
 from raftchaos.common.errors import Refused, Unreachable
 from raftchaos.common.identity.certificates import der_fingerprint
 from raftchaos.common.identity.tls import explain_tls_error
+from raftchaos.common.network.client_tls import unverified_context
 
 HANDSHAKE_TIMEOUT_SECONDS: Final = 5.0
 
@@ -38,9 +39,7 @@ async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, no
         OtherCluster: The chain has no such certificate.
         Unreachable: No TLS server responds at the address.
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE  # The fingerprint is checked below, and no data is sent.
+    context = unverified_context()  # The fingerprint is checked below, and no data is sent.
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     try:
         async with asyncio.timeout(HANDSHAKE_TIMEOUT_SECONDS):

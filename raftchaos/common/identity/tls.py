@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.identity.subjects import ORGANIZATION, peer_mismatch, subject_of
+from raftchaos.common.network.client_tls import trust_pem, verifying_context
 
 _CLUSTER_CA_ATTRIBUTE: Final = (("organizationName", ORGANIZATION),)
 """The attribute in a certificate's subject that identifies a cluster CA."""
@@ -50,11 +51,20 @@ Each item pairs a substring of the error's reason with the explanation.
 """
 
 
-def _create_context(protocol: int, authorities: bytes, chain: Path | None, key: Path | None) -> ssl.SSLContext:
-    context = ssl.SSLContext(protocol)
-    context.minimum_version = ssl.TLSVersion.TLSv1_3
+def _verifying_server_context(authorities: str) -> ssl.SSLContext:
+    """Create a server's context that accepts the same CAs as a client's does."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    trust_pem(context, authorities)
+    return context
+
+
+def _create_context(
+    create: Callable[[str], ssl.SSLContext], authorities: bytes, chain: Path | None, key: Path | None
+) -> ssl.SSLContext:
     try:
-        context.load_verify_locations(cadata=authorities.decode("ascii"))
+        context = create(authorities.decode(errors="replace"))
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
         if chain is not None:
             context.load_cert_chain(chain, key)
     except (ssl.SSLError, OSError, ValueError) as error:
@@ -67,7 +77,7 @@ def _create_context(protocol: int, authorities: bytes, chain: Path | None, key: 
 
 def server_context(authorities: bytes, chain: Path, key: Path | None = None, *, required: bool) -> ssl.SSLContext:
     """Create the context for a listening port. `required` says whether clients must present a certificate."""
-    context = _create_context(ssl.PROTOCOL_TLS_SERVER, authorities, chain, key)
+    context = _create_context(_verifying_server_context, authorities, chain, key)
     context.verify_mode = ssl.CERT_REQUIRED if required else ssl.CERT_OPTIONAL
     _ignore_dates(context)
     context.num_tickets = 0  # Disable session resumption, so that every connection presents its certificate.
@@ -82,7 +92,7 @@ def peer_context(authorities: bytes, chain: Path | None = None, key: Path | None
     The host name is not checked. Instead, the other side is identified by its certificate's subject or, when joining,
     by its CA.
     """
-    context = _create_context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
+    context = _create_context(verifying_context, authorities, chain, key)
     context.check_hostname = False
     _ignore_dates(context)
     return context
@@ -94,7 +104,7 @@ def client_context(authorities: bytes, chain: Path | None = None, key: Path | No
     If all trusted CAs are cluster CAs, the host name is not checked, because such a CA issues certificates for only one
     cluster. With any other CA, the host name is checked.
     """
-    context = _create_context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
+    context = _create_context(verifying_context, authorities, chain, key)
     context.check_hostname = not _trusts_only_cluster_cas(context)
     return context
 

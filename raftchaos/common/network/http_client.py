@@ -13,6 +13,8 @@ from typing import Any
 
 import aiohttp
 
+from raftchaos.common.network.client_tls import system_context
+
 
 class NoResponseError(aiohttp.ClientConnectionError):
     """The connection closed before a response arrived, so it is unknown whether the request took effect."""
@@ -21,8 +23,11 @@ class NoResponseError(aiohttp.ClientConnectionError):
 def http_session(base_url: str | None = None, **options: Any) -> aiohttp.ClientSession:
     """Create a session that never retries. `options` are passed to `aiohttp.ClientSession`.
 
-    Requests raise `aiohttp.ClientError` as usual, and `NoResponseError` where aiohttp would have retried.
+    Requests raise `aiohttp.ClientError` as usual, and `NoResponseError` where aiohttp would have retried. A `connector`
+    that is used for HTTPS needs a context from `client_tls`.
     """
+    if "connector" not in options:
+        options["connector"] = aiohttp.TCPConnector(ssl=system_context())
     return aiohttp.ClientSession(base_url, middlewares=(_prevent_retry,), **options)
 
 

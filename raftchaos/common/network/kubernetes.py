@@ -17,6 +17,7 @@ from urllib.parse import urlencode, urlsplit
 from raftchaos._version import VERSION
 from raftchaos.common.errors import ApiServerFailed, UsageError
 from raftchaos.common.network.blocking_http import HttpEndpoint, fetch
+from raftchaos.common.network.client_tls import verifying_context
 
 SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 """The directory with a pod's credentials: `token`, which Kubernetes rotates, and `ca.crt`."""
@@ -195,7 +196,7 @@ class Kubernetes:
 
     def tls_context(self) -> ssl.SSLContext | None:
         """Return the TLS context that verifies the server, or None without a service account. Raises OSError."""
-        return None if self.account_dir is None else ssl.create_default_context(cafile=self.account_dir / "ca.crt")
+        return None if self.account_dir is None else verifying_context(self.account_dir / "ca.crt")
 
     def connection_error(self, reason: str) -> ApiServerFailed:
         """Return the error for a request that got no response."""

@@ -20,6 +20,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from multidict import CIMultiDict
 
 from raftchaos.common import limits
+from raftchaos.common.network.client_tls import unverified_context, verifying_context
 from raftchaos.common.network.http_client import NoResponseError, describe_connect_error, http_session
 from raftchaos.common.system.threads import DedicatedThread
 from raftchaos.measurements.probe_failures import (
@@ -398,9 +399,4 @@ def _create_tls_context(ca_certificates: str, verify: bool) -> ssl.SSLContext:
         ssl.SSLError: `ca_certificates` is not valid.
     """
     # `ca_certificates` is empty if this machine has no trusted certificates.
-    if verify:
-        return ssl.create_default_context(cadata=ca_certificates or None)
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
+    return verifying_context(ca_certificates or None) if verify else unverified_context()

@@ -4,9 +4,9 @@ Both functions block, and close the connection that they are given. A server tha
 """
 
 import socket
-import ssl
 from typing import Final
 
+from raftchaos.common.network.client_tls import unverified_context
 from raftchaos.proxy.protocols.first_bytes import HTTP_ALPN_NAMES, is_http_server
 
 _OPTIONS_REQUEST: Final = b"OPTIONS * HTTP/1.0\r\n\r\n"
@@ -32,9 +32,7 @@ def answers_https(server: socket.socket, server_name: str | None) -> bool:
         server_name: The host name to send in the handshake, if the server's clients send one.
     """
     # Nothing secret is sent, and only the protocol of the answer is used, so the certificate does not matter.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
+    context = unverified_context()
     context.set_alpn_protocols(HTTP_ALPN_NAMES)
     with server:
         try:

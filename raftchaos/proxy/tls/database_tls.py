@@ -23,7 +23,7 @@ from typing import Final
 
 from cryptography import x509
 
-from raftchaos.proxy.tls.upstream import unverified_client_context
+from raftchaos.common.network.client_tls import unverified_context
 
 _PROBE_TIMEOUT_SECONDS: Final = 2.0
 """A program waits for its first connection during the probe. A local server needs about ten milliseconds."""
@@ -117,5 +117,5 @@ async def _connection(host: str, port: int) -> AsyncIterator[tuple[asyncio.Strea
 
 
 async def _fetch_certificate(writer: asyncio.StreamWriter) -> x509.Certificate:
-    await writer.start_tls(unverified_client_context())
+    await writer.start_tls(unverified_context())
     return x509.load_der_x509_certificate(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))

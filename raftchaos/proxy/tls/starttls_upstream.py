@@ -17,10 +17,11 @@ from typing import Any, Final, cast
 
 from raftchaos.common import limits
 from raftchaos.common.network.address import is_ip_address, is_loopback
+from raftchaos.common.network.client_tls import unverified_context
 from raftchaos.proxy.tls.starttls import MYSQL_CLIENT_FLAG_INDEX, MYSQL_CLIENT_SSL, StartTlsSession
-from raftchaos.proxy.tls.upstream import UpstreamTls, unverified_client_context
+from raftchaos.proxy.tls.upstream import UpstreamTls
 
-_CONTEXT: Final = unverified_client_context()
+_CONTEXT: Final = unverified_context()  # Like a database client that merely prefers TLS.
 
 log = logging.getLogger(__name__)
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.common.errors import UsageError
+from raftchaos.common.network.client_tls import trust_pem, verifying_context
 from raftchaos.common.system.files import read_regular_file
 from raftchaos.proxy.tls.termination import load_chain
 
@@ -28,14 +29,7 @@ def _create_context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
     if ca and not os.path.isabs(ca):
         raise UsageError(f"{ca[:200]!r} is a relative path, expected an absolute path on the peer's machine")
     try:
-        trusted_pem = None
-        if ca:
-            # Another user may own the file, and could block all proxies by replacing it with a FIFO or a huge file.
-            # Therefore, read only a regular file, and limit the size.
-            pem = read_regular_file(Path(ca), _MAX_CA_FILE_BYTES).decode("ascii", "ignore")
-            # An empty string would select the system's CAs, so pass invalid data to get an error instead.
-            trusted_pem = pem or "none"
-        context = ssl.create_default_context(cadata=trusted_pem)
+        context = verifying_context(_read_authorities(ca) if ca else None)
     except OSError as error:
         reason = "not PEM" if isinstance(error, ssl.SSLError) else error.strerror
         raise UsageError(
@@ -47,11 +41,15 @@ def _create_context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
     return context
 
 
+def _read_authorities(file: str) -> str:
+    # Another user may own the file, and could block all proxies by replacing it with a FIFO or a huge file. Therefore,
+    # read only a regular file, and limit the size.
+    return read_regular_file(Path(file), _MAX_CA_FILE_BYTES).decode(errors="replace")
+
+
 def _trust_additionally(context: ssl.SSLContext, file: str) -> None:
     try:
-        context.load_verify_locations(
-            cadata=read_regular_file(Path(file), _MAX_CA_FILE_BYTES).decode("ascii", "ignore")
-        )
+        trust_pem(context, _read_authorities(file))
     except (OSError, ValueError) as error:  # The other CAs may be enough.
         log.warning("the CA certificates in %s cannot be used: %s", file, error)
 
@@ -91,11 +89,3 @@ class UpstreamTls:
             for file in self._extra_cas:
                 _trust_additionally(self._contexts[protocol], file)
         return self._contexts[protocol]
-
-
-def unverified_client_context() -> ssl.SSLContext:
-    """Return a client context that accepts any certificate, as a database client does that merely prefers TLS."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
