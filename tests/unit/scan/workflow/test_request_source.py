@@ -19,6 +19,7 @@ from raftchaos.scan.inputs.plan import ScanNotStarted, ScanPlan
 from raftchaos.scan.model.cases import Case, CaseStatus, Gap, Site
 from raftchaos.scan.model.named_proxies import NamedProxy
 from raftchaos.scan.model.settings import ScanSettings
+from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.shards import Shard
 from raftchaos.scan.results.progress import OperationStarted, ScanEvent
 from raftchaos.scan.results.scan_result import ScanResult
@@ -44,7 +45,7 @@ class Started(NamedTuple):
     events: list[ScanEvent]
 
     def result(self) -> ScanResult:
-        operations = self.source.operations(PASSING)
+        operations = self.source.operations(PASSING, Knowledge(ScanSettings()))
         return replace(PASSING, operations=operations, unreached_requests=self.source.unreached_requests(PASSING))
 
 
