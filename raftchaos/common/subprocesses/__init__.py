@@ -13,5 +13,6 @@ Modules:
 - `plugin_files` checks that the executable of a plug-in is safe to run.
 - `trust_stores` makes a command trust the certificates of proxies, for `raftchaos exec` and `raftchaos scan`.
 - `host_override` runs a command with its own `/etc/hosts`, where its connections cannot be captured.
+- `mount_watch` kills that command if it loses the file.
 - `ports` chooses loopback ports for servers that start as child processes.
 """

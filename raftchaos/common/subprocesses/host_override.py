@@ -1,7 +1,8 @@
 """Execution of a command with overridden host addresses, for machines on which its connections cannot be captured.
 
 The command gets its own mount namespace, in which modified copies are bind-mounted over `/etc/hosts` and the trust
-stores. Other processes are unaffected, and nothing remains after the command exits.
+stores. Other processes are unaffected, and nothing remains after the command exits. The command is killed if the
+host's `/etc/hosts` is replaced, since that removes the mount.
 """
 
 import contextlib
@@ -13,9 +14,14 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from raftchaos.common.errors import HostEnvironmentError, UsageError
+from raftchaos.common.subprocesses.mount_watch import kill_namespace_if_unmounted
 from raftchaos.common.subprocesses.trust_stores import TrustStores, mount_copies
 
 _HOSTS_FILE: Final = Path("/etc/hosts")
+_REPLACED: Final = (
+    "error: the command was killed, as it would reach the real hosts: /etc/hosts has been replaced\n"
+    "hint: start it again"
+)
 
 
 def exec_with_overrides(
@@ -35,6 +41,7 @@ def exec_with_overrides(
     stores = TrustStores.find(command, os.environ, Path.cwd(), extra_stores)
     hosts_file = "\n".join(_override_hosts(_HOSTS_FILE.read_text(), hosts)).encode()
     mount_copies({_HOSTS_FILE: hosts_file, **stores.extended_copies("\n".join(trusted))})
+    kill_namespace_if_unmounted(_HOSTS_FILE, _REPLACED)
     for host, address in hosts.items():
         _check_resolution(host, address)
     no_proxy = ",".join(filter(None, [os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), *hosts]))
