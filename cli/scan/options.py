@@ -339,8 +339,11 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
         min_coverage=options.min_coverage,
         finds_source_lines=not options.no_locations,
         reads_rows=not options.no_rows,
-        # It leaves the environment, which the service and the flows would inherit.
+        # These leave the environment, which the service and the flows would inherit.
         database_password=os.environ.pop(DATABASE_PASSWORD_VARIABLE, None) or None,
+        passwords_by_database={
+            name: os.environ.pop(name) for name in list(os.environ) if name.startswith(f"{DATABASE_PASSWORD_VARIABLE}_")
+        },
         is_dry_run=options.dry_run,
     )
     if plan.compose is not None and not (plan.has_requests or worker):

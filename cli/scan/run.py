@@ -173,6 +173,8 @@ def _describe_notice(notice: ScanNotice) -> str:  # noqa: C901 - one flat case f
             )
         case plan.ApplicationIgnored(file):
             return f"note: the command does not start the application of {file}, so it is scanned as a batch job."
+        case plan.HooksLeftOut():
+            return "note: the service exited with the hook that finds lines of code, so it now runs without that."
         case plan.RowsNotice(dependency, login, unread_reason, server_message):
             return describe_access(dependency, login, unread_reason, server_message)
         case ComposeStep():

@@ -32,8 +32,8 @@ def can_ask() -> bool:
 async def ask_about_traffic(display: ScanDisplay, traffic: Sequence[Traffic]) -> bool:
     """Return whether the user allows the traffic. The event loop keeps running, because it renews the scan's lease."""
     with display.paused():
-        question = f"The scan would repeat this traffic hundreds of times:{describe_traffic(traffic)}\nAllow it? [y/N] "
-        click.echo(question, nl=False, err=True)
+        problem = "The scan has blocked this traffic, which it would repeat hundreds of times:"
+        click.echo(f"{problem}{describe_traffic(traffic)}\nAllow it? [y/N] ", nl=False, err=True)
         answer = b""
         try:
             answer = await _read_line(sys.stdin.fileno())

@@ -135,6 +135,7 @@ class _Probe:
     task: asyncio.Task[Reachability]
     previous: Reachability
     wait_until: float
+    is_first: bool
 
 
 class Prober:
@@ -150,6 +151,11 @@ class Prober:
             probe = self._start(destination, None if probe is None else probe.task.result())
         await asyncio.wait([probe.task], timeout=max(0.0, probe.wait_until - time.monotonic()))
         return probe.task.result() if probe.task.done() and not probe.task.cancelled() else probe.previous
+
+    def has_result(self, destination: str) -> bool:
+        """Return whether any test connection to a destination has ended. Until then, it may only be slow."""
+        probe = self._probes.get(destination)
+        return probe is not None and (probe.task.done() or not probe.is_first)
 
     def if_accepted_late(self, destination: str, callback: Callable[[], None]) -> None:
         """Call a function if the test connection for which `check` could not wait succeeds after all."""
@@ -174,7 +180,7 @@ class Prober:
             self._probes.pop(next(iter(self._probes))).task.cancel()
         wait = _FIRST_WAIT_SECONDS if previous in (None, Reachability.FAILS) else _REPEATED_WAIT_SECONDS
         task = asyncio.create_task(_try_connecting(destination))
-        probe = _Probe(task, previous or Reachability.SILENT, time.monotonic() + wait)
+        probe = _Probe(task, previous or Reachability.SILENT, time.monotonic() + wait, is_first=previous is None)
         self._probes[destination] = probe
         return probe
 

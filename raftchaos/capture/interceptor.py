@@ -191,6 +191,9 @@ class Interceptor:
 
     def _follow(self, attempt: _Attempt, route: Route) -> None:
         """Respond to a call according to its route."""
+        if route.is_refused:
+            self.notifications.finish(attempt.call, errno.ECONNREFUSED)
+            return
         reason = route.reason
         if route.proxy:
             try:

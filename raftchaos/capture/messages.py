@@ -43,6 +43,8 @@ class Route(Record, frozen=True):
     """Whether the route holds for as long as the same sockets listen at the destination and at the proxy."""
     is_for_closed_port: bool = False
     """Whether it also holds only while the port refuses. A DNAT rule can open a local port without any listener."""
+    is_refused: bool = False
+    """Whether the caller gets ECONNREFUSED, because it must not reach the destination."""
 
 
 class RouteAnswer(Record, frozen=True, tag=True):

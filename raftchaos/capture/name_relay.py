@@ -48,7 +48,7 @@ class DestinationListeners:
     def __init__(self) -> None:
         self._listeners: dict[str, dict[socket.socket, asyncio.Task[None]]] = {}
         """The sockets of each destination with the tasks that accept from them, least recently used first."""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[object]] = set()
 
     def listen_for(self, destination: str, serve: Serve) -> tuple[str, str]:
         """Return the IPv4 and IPv6 addresses that stand in for a destination. The second is empty without IPv6."""
@@ -70,7 +70,7 @@ class DestinationListeners:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def start_task(self, coroutine: Coroutine[None, None, None]) -> asyncio.Task[None]:
+    def start_task[T](self, coroutine: Coroutine[None, None, T]) -> asyncio.Task[T]:
         """Start a task that ends with `close` at the latest."""
         task = asyncio.create_task(coroutine)
         self._tasks.add(task)

@@ -9,7 +9,6 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -176,7 +175,11 @@ class Router:
     async def route(self, address: str) -> Route:
         """Return where a connection to an address goes."""
         route = await self._choose_route(address)
-        if self._traffic is None or route.reason not in OVERRIDABLE_REASONS:
+        if self._traffic is None:
+            return route
+        # A host that has not answered yet may still accept, and then get any data.
+        is_slow = route.reason is UntouchedReason.NO_ANSWER and unix_socket_name(address) is None
+        if route.reason not in OVERRIDABLE_REASONS and not (is_slow and await self._traffic.is_elsewhere(address)):
             return route
         relayed = await self._traffic.route(address, route.reason)
         return replace_fields(relayed, is_reusable=relayed.is_reusable and route.is_reusable)
@@ -303,9 +306,6 @@ class Router:
         """Leave a destination that does not accept to the kernel, so that the caller gets the real error."""
         reachability = await self._prober.check(address)
         if reachability is Reachability.SILENT:
-            if self._traffic is not None:  # The connection may succeed all the same, and then passes unread.
-                note = partial(self._traffic.record_untouched, address, UntouchedReason.NO_PROXY)
-                self._prober.if_accepted_late(address, note)
             return Route(reason=UntouchedReason.NO_ANSWER)
         if reachability is Reachability.FAILS:
             is_local = unix_socket_name(address) is not None or is_local_host(split_address(address)[0])

@@ -99,11 +99,12 @@ class TrafficRelay:
     async def route(self, address: str, reason: UntouchedReason | None = None) -> Route:
         """Return the route to a destination that may be elsewhere. The supervisor reports each use with `reason`."""
         if unix_socket_name(address) is not None:
-            self._note_unread(address)
-            return Route(reason=reason)
+            return Route(reason=reason, is_refused=not await self._admit_unread(address))
         if address not in self._accepting:
             # The relay accepts in any case, so only the kernel can give the caller a refusal or a timeout.
             if await self._prober.check(address) is not Reachability.ACCEPTS:
+                if not self._prober.has_result(address):
+                    return Route(*self.listen_for(address), reason=reason)
                 self._prober.if_accepted_late(address, partial(self._note_unread, address))
                 return Route(reason=reason)
             if len(self._accepting) >= _MAX_CACHED_DESTINATIONS:
@@ -140,8 +141,8 @@ class TrafficRelay:
     def _note_unread(self, address: str) -> None:
         self._listeners.start_task(self._admit_unread(address))
 
-    async def _admit_unread(self, address: str) -> None:
-        self._admit(await self._describe(address, Sent(TrafficKind.UNREAD)))
+    async def _admit_unread(self, address: str) -> bool:
+        return self._admit(await self._describe(address, Sent(TrafficKind.UNREAD)))
 
     async def _describe(self, address: str, sent: Sent) -> Traffic:
         create = partial(Traffic, kind=sent.kind, sender=self._sender, address=address)

@@ -320,7 +320,7 @@ def test_only_a_write_to_another_machine_needs_permission(shop: ScriptedShop) ->
 
     output = project.run(RAFTCHAOS, "scan", *options, codes=(4,))
     assert "times:\n  the service sends mail to mail.example:2525 (at 203.0.113.7:2525)\nhint:" in output
-    assert received.read_text().split() == ["mail", "GET"]
+    assert not received.exists() or "mail" not in received.read_text()
 
     result = project.scan(*options, "--allow-traffic=mail.example:2525", "--max-duration=10s", codes=(0, 1, 4)).result
     traffic = {entry.address: entry.traffic for entry in result.untouched_destinations if entry.traffic}

@@ -3,6 +3,8 @@
 A password is taken only from settings that also name that server and that user, so it goes nowhere else than the
 service sends it. Such settings are a connection string, or variables and options whose names differ only in their
 last word, such as `DB_HOST`, `DB_USER` and `DB_PASSWORD`.
+
+A password that the user gives goes to the server that its variable names or, if it names none, to the only one.
 """
 
 import contextlib
@@ -15,9 +17,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from raftchaos.common.network.address import is_loopback, parse_service, unix_socket_name
+from raftchaos.common.network.address import parse_service, unix_socket_name
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.databases.broker import RedisLogin
+from raftchaos.scan.model.settings import password_variable
 
 _DEFAULT_PORTS: Final = {CallProtocol.POSTGRESQL: "5432", CallProtocol.MYSQL: "3306", CallProtocol.REDIS: "6379"}
 _SERVER_WORDS: Final = {
@@ -43,6 +46,8 @@ _URL: Final = re.compile(r"(?:jdbc:|r2dbc:)?(?P<scheme>[\w+]+)://(?P<rest>\S+)")
 _GO_MYSQL_DSN: Final = re.compile(r"(?P<user>[^:]+):(?P<password>.*)@(?:tcp|unix)\((?P<host>[^)]*)\)/.*")
 _PAIRS_WITH_SEMICOLONS: Final = re.compile(r"""(?:^|[;:])\s*([A-Za-z_ ]+)=\s*("[^"]*"|'[^']*'|[^;]*)""")
 _HOST_WITH_PORT: Final = re.compile(r"(\[.*\]|[^:]*):(\d+)")
+_LOCALHOST: Final = frozenset({"localhost", "127.0.0.1", "::1"})
+"""The names of one host. Another server may listen on the same port of another loopback address."""
 _MAX_SETTING_LENGTH: Final = 2_000
 """The length above which a setting is not taken for a connection string. This bounds the time of the patterns."""
 
@@ -53,33 +58,51 @@ _Fields = dict[str, str]
 class Passwords:
     """The passwords that a scan may try."""
 
-    def __init__(self, settings: Callable[[], Iterable[Mapping[str, str]]], given_password: str | None) -> None:
+    def __init__(
+        self,
+        settings: Callable[[], Iterable[Mapping[str, str]]],
+        given_password: str | None,
+        passwords_by_database: Mapping[str, str] | None = None,
+    ) -> None:
         """Take a function that returns the service's settings, with those first that override the others."""
         self._settings = settings
         self._given_password = given_password
+        self._passwords_by_database = passwords_by_database or {}
+        self._servers: dict[str, CallProtocol] = {}
 
-    def candidates(self, protocol: CallProtocol, addresses: Sequence[str], user: str) -> list[str | None]:
-        """Return the password in the settings and the one that the user has given, or only None if neither exists.
+    def note_server(self, dependency: str, protocol: CallProtocol) -> None:
+        """Learn of a PostgreSQL or MySQL server that the service uses."""
+        self._servers[dependency] = protocol
+
+    def candidates(self, dependency: str, addresses: Sequence[str], user: str) -> list[str | None]:
+        """Return a known server's password in the settings and that from the user, or only None if neither exists.
 
         Args:
             addresses: The addresses under which the settings may name the server.
         """
+        servers = dict(self._servers)  # The event loop may add to them meanwhile.
+        protocol = servers[dependency]
+        has_one_protocol = len(set(servers.values())) == 1
         from_settings = None
         for fields in _logins_in(list(self._settings())):
-            names_server = any(_names_server(fields, protocol, address) for address in addresses)
+            # Without a port, settings such as `DB_HOST` fit both a PostgreSQL and a MySQL on that host.
+            default_port = _default_port(fields.get("kind", ""), protocol if has_one_protocol else None)
+            names_server = any(_names_server(fields, protocol, address, default_port) for address in addresses)
             if names_server and fields.get("user") == user and fields.get("password"):
                 from_settings = fields["password"]
                 break
-        passwords = dict.fromkeys(
-            password for password in (from_settings, self._given_password) if password is not None
-        )
+        given = self._passwords_by_database.get(password_variable(dependency))
+        if not given and len(servers) == 1:
+            given = self._given_password
+        passwords = dict.fromkeys(password for password in (from_settings, given) if password)
         return [*passwords] or [None]
 
     def redis_login(self, addresses: Sequence[str]) -> RedisLogin:
         """Return the login of the settings that name a Redis. It has no password if there are none."""
         for fields in _logins_in(list(self._settings())):
             is_for_redis = not _SERVER_WORDS[CallProtocol.REDIS].isdisjoint(re.split("[_+]", fields.get("kind", "")))
-            names_server = any(_names_server(fields, CallProtocol.REDIS, address) for address in addresses)
+            default_port = _DEFAULT_PORTS[CallProtocol.REDIS]
+            names_server = any(_names_server(fields, CallProtocol.REDIS, each, default_port) for each in addresses)
             if is_for_redis and names_server and fields.get("password"):
                 return RedisLogin(fields.get("user"), fields["password"])
         return RedisLogin()
@@ -162,20 +185,24 @@ def _parse_url(without_scheme: str) -> _Fields:
     return {}
 
 
-def _default_port(kind: str, protocol: CallProtocol) -> str | None:
-    """Return the port of settings that name none, or None if they may be for another server, such as a mail server."""
+def _default_port(kind: str, protocol: CallProtocol | None) -> str | None:
+    """Return the port of settings that name none, or None if they may be for another server, such as a mail server.
+
+    Args:
+        protocol: The protocol of all of the service's databases, or None if they have several.
+    """
     words = set(re.split("[_+]", kind))
     for named_protocol, server_words in _SERVER_WORDS.items():
         if words & server_words:
             return _DEFAULT_PORTS[named_protocol]
-    return _DEFAULT_PORTS[protocol] if words & _DATABASE_WORDS else None
+    return _DEFAULT_PORTS[protocol] if protocol is not None and words & _DATABASE_WORDS else None
 
 
-def _names_server(fields: _Fields, protocol: CallProtocol, address: str) -> bool:
+def _names_server(fields: _Fields, protocol: CallProtocol, address: str, default_port: str | None) -> bool:
     host = fields.get("socket") or fields.get("host")
     if host is None:
         return False
-    port = fields.get("port") or _default_port(fields.get("kind", ""), protocol)
+    port = fields.get("port") or default_port
     if with_port := _HOST_WITH_PORT.fullmatch(host):
         host, port = with_port.groups()
     if (path := unix_socket_name(address)) is not None:
@@ -185,7 +212,7 @@ def _names_server(fields: _Fields, protocol: CallProtocol, address: str) -> bool
         return _without_var(path) in map(_without_var, (host, posixpath.join(host, f".s.PGSQL.{port}")))
     server_host, server_port, _ = parse_service(address)
     host = host.strip("[]").lower()
-    is_same_host = host == server_host.lower() or (is_loopback(host) and is_loopback(server_host))
+    is_same_host = host == server_host.lower() or {host, server_host.lower()} <= _LOCALHOST
     return is_same_host and port == str(server_port)
 
 

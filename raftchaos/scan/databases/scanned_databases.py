@@ -64,6 +64,7 @@ class ScannedDatabases:
                 if name not in self._servers:
                     server = DatabaseServer(name, client.protocol, self._locate, self._passwords, self._on_notice)
                     self._servers[name] = server
+                    self._passwords.note_server(name, client.protocol)
                     self.add(name, server)
                 self._servers[name].observe(client.logins, (call for call in trace.calls if call.proxy == name))
 

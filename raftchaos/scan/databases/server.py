@@ -217,7 +217,7 @@ class DatabaseServer:
         user = session.login.user
         passwords = [session.password]
         if not session.has_logged_in:
-            passwords = await asyncio.to_thread(self._passwords.candidates, self._protocol, address.aliases, user)
+            passwords = await asyncio.to_thread(self._passwords.candidates, self._dependency, address.aliases, user)
         failure = LoginFailed(UnreadReason.NO_PASSWORD if passwords == [None] else UnreadReason.LOGIN_REFUSED, "")
         for password in passwords:
             if (user, password) in self._refused_passwords or self._is_closed:

@@ -118,7 +118,9 @@ class ScanPlan:
     reads_rows: bool = True
     """Whether the scan reads the rows of the databases that get faults."""
     database_password: str | None = field(default=None, repr=False)
-    """The password for a database whose user has none in the settings of the service."""
+    """The password for the service's only PostgreSQL or MySQL server, if its settings have none that works."""
+    passwords_by_database: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """The passwords for one of several servers, by the `password_variable` of its dependency."""
     recording_file: Path | None = None
     """The file to which the scan writes its observations; see `raftchaos.scan.recording`."""
     is_dry_run: bool = False
@@ -273,6 +275,11 @@ class ApplicationIgnored:
 
 
 @dataclass(frozen=True)
+class HooksLeftOut:
+    """The service has exited at a start with the hooks that read its stacks, and works without them."""
+
+
+@dataclass(frozen=True)
 class RowsNotice:
     """The scan has logged in to a database in order to read its rows, or has given up on that."""
 
@@ -295,6 +302,7 @@ ScanNotice = (
     | FlowNotRun
     | JobNotRun
     | ApplicationIgnored
+    | HooksLeftOut
     | RowsNotice
     | ComposeStep
 )

@@ -1,5 +1,6 @@
 """The settings of a scan."""
 
+import re
 from dataclasses import dataclass
 from signal import Signals
 from typing import Final
@@ -57,3 +58,8 @@ class WorkerSettings:
     """The kinds of fault, or the names of single trials, to run. If it is empty, all trials run."""
     tables: TableOverrides = NO_OVERRIDES
     """The tables whose roles the user has named."""
+
+
+def password_variable(dependency: str) -> str:
+    """Return the name of the variable that gives the password of one database server among several."""
+    return f"{DATABASE_PASSWORD_VARIABLE}_{re.sub('[^A-Z0-9]', '_', dependency.upper())}"

@@ -20,6 +20,8 @@ class NoLocation(StrEnum):
     """The reason why a finding has no source line."""
 
     TURNED_OFF = "turned_off"
+    HOOK_FAILED = "hook_failed"
+    """The service has started only without the hooks."""
     NOT_STARTED_BY_SCAN = "not_started_by_scan"
     WORKER_OR_BATCH_JOB = "worker_or_batch_job"
     REMOTE_ENGINE = "remote_engine"

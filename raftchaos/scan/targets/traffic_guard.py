@@ -1,17 +1,18 @@
-"""Keeps a scan from repeating writes, mails and unreadable traffic to other machines without the user's permission.
+"""Blocks writes, mails and unreadable traffic to other machines until the user has allowed them.
 
-The guard has two modes. During the first runs, which have no faults, all traffic passes, so that one question can name
-all of its destinations. `check` asks that question before anything is repeated. After `enforce`, traffic without
-permission no longer passes, and ends the scan. A question would then distort the trial in progress, and to go on
-without that host would cause findings of the scan's own making.
+Such traffic never passes. What follows depends on when it appears:
 
-A flow that is made between trials has its first runs only then. `first_runs` returns to the first mode for them.
+- Before the first fault, the start ends, and `request_permission` asks about all that was blocked by then. The service
+  may not have survived the block, so the scan then starts again.
+- While a flow is made between trials (`first_runs`), `check` asks, and the request can be sent again.
+- In a trial, it ends the scan. A question would distort the trial, and to go on without that host would cause findings
+  of the scan's own making.
 """
 
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -30,6 +31,8 @@ MAX_ANSWER_SECONDS: Final = 600.0
 """The time for all answers of the user together. A question that outlasts it counts as refused."""
 _LATER_WORK_SECONDS: Final = 2.0
 """How long the work that follows a response is awaited. Many workers poll their queue once a second."""
+_FURTHER_TRAFFIC_SECONDS: Final = 5.0
+"""How long a start goes on after the first block, so that one question can name several destinations."""
 _MAX_RECORDED: Final = 500
 """The number of destinations and kinds that are remembered. A browser may call hundreds of hosts."""
 
@@ -52,7 +55,7 @@ class TrafficGuard:
         self.ask: AskPermission | None = None
         """The function that asks the user. Without it, all traffic that the plan does not allow is refused."""
         self.on_blocked: Callable[[], None] = lambda: None
-        """A callback that is called when traffic has been blocked."""
+        """A callback that is called when traffic has been blocked, and the scan cannot go on."""
         self.waited_seconds = 0.0
         """The time that `check` has taken."""
         self.unallowed: list[Traffic] = []
@@ -63,8 +66,8 @@ class TrafficGuard:
         self._sees_later_work = plan.starts_program
         self._is_dry_run = plan.is_dry_run
         self.has_begun_trials = False
-        """Whether `enforce` has been called."""
-        self._is_enforcing = False
+        self._may_ask = False
+        """Whether `check` asks about blocked traffic, and the scan goes on after a permission."""
         self._answer_seconds = 0.0
 
     async def close(self) -> None:
@@ -84,9 +87,9 @@ class TrafficGuard:
         if not self._is_allowed(traffic):
             if traffic not in self.unallowed and len(self.unallowed) < _MAX_RECORDED:
                 self.unallowed.append(traffic)
-            if self._is_enforcing:
+            if not self._may_ask:
                 self.on_blocked()
-                return False
+            return False
         if len(self._passed) < _MAX_RECORDED:
             self._passed[traffic] = None
         return True
@@ -95,27 +98,42 @@ class TrafficGuard:
         return traffic.kind is TrafficKind.READ or any(_covers(pattern, traffic) for pattern in self._allowed)
 
     async def check(self, *, awaits_later_work: bool = True) -> None:
-        """Return once all traffic so far may be repeated. Call this between runs, while no fault is active.
+        """Return once no traffic so far lacks permission. Call this between runs, while no fault is active.
 
         Args:
             awaits_later_work: Whether to wait first for what follows the latest response, such as a worker's mail.
 
         Raises:
-            ScanNotStarted: The user has not allowed some of it. A dry run repeats nothing, and never raises this.
+            ScanNotStarted: Traffic has been blocked, and is not allowed since. A dry run only lists that traffic.
         """
         started_at = time.monotonic()
         if awaits_later_work and self._sees_later_work:
             await asyncio.sleep(_LATER_WORK_SECONDS)
         while self.unallowed and not self._is_dry_run:
-            asked = list(self.unallowed)
-            named = await self.named_unallowed()
-            if not await self._gets_permission(named):
-                self.enforce()  # The service and the flow may still send something while they end.
-                message = f"the scan would repeat this traffic hundreds of times:{describe_traffic(named)}"
-                raise ScanNotStarted.because(StartProblem.TRAFFIC_NOT_ALLOWED, message, hint=advise_on_traffic(named))
-            self._allowed += [HostPattern(traffic.host, traffic.port) for traffic in named]
-            self.unallowed = [each for each in self.unallowed if each not in asked and not self._is_allowed(each)]
+            if not self._may_ask:
+                raise _refusal(await self.named_unallowed())
+            await self.request_permission()
         self.waited_seconds += time.monotonic() - started_at
+
+    async def allows_retry(self) -> bool:
+        """Return whether traffic had been blocked that the user has now allowed. Raises like `check`."""
+        had_blocked = bool(self.unallowed)
+        await self.check(awaits_later_work=False)
+        return had_blocked and not self.unallowed
+
+    async def request_permission(self) -> list[str]:
+        """Ask about the traffic that has been blocked, and return the destinations that are allowed from now on.
+
+        Raises:
+            ScanNotStarted: The user has refused, or cannot be asked.
+        """
+        asked = list(self.unallowed)
+        named = await self.named_unallowed()
+        if not await self._gets_permission(named):
+            raise _refusal(named)
+        self._allowed += [HostPattern(traffic.host, traffic.port) for traffic in named]
+        self.unallowed = [each for each in self.unallowed if each not in asked and not self._is_allowed(each)]
+        return list(dict.fromkeys(traffic.destination for traffic in named))
 
     async def _gets_permission(self, traffic: Sequence[Traffic]) -> bool:
         if self.ask is None:
@@ -128,22 +146,45 @@ class TrafficGuard:
         finally:
             self._answer_seconds += time.monotonic() - asked_at
 
-    def enforce(self) -> None:
-        """Let only reads and allowed traffic pass from now on."""
+    @contextlib.asynccontextmanager
+    async def starting(self) -> AsyncIterator[None]:
+        """End the block soon after traffic is blocked, since a program may wait long for its destination.
+
+        Raises:
+            ScanNotStarted: The block was ended for that reason.
+        """
+
+        def set_deadline() -> None:
+            if limit.when() is None and not self._is_dry_run:
+                limit.reschedule(asyncio.get_running_loop().time() + _FURTHER_TRAFFIC_SECONDS)
+
+        try:
+            async with asyncio.timeout(None) as limit:
+                self.on_blocked = set_deadline
+                yield
+        except TimeoutError:
+            if not limit.expired():
+                raise
+        finally:
+            self.on_blocked = lambda: None
+        if limit.expired():
+            raise _refusal(await self.named_unallowed())
+
+    def begin_trials(self, end_scan: Callable[[], None]) -> None:
+        """Call a function from now on if traffic is blocked, and at once if some has been since the last `check`."""
         self.has_begun_trials = True
-        self._is_enforcing = not self._is_dry_run
+        self.on_blocked = end_scan
+        if self.unallowed:
+            end_scan()
 
     @contextlib.contextmanager
     def first_runs(self) -> Iterator[None]:
-        """Let all traffic pass during the block.
-
-        The block must inject no fault, and must call `check` before it repeats any traffic.
-        """
-        self._is_enforcing = False
+        """Let `check` ask about the traffic that is blocked meanwhile. The block must inject no fault, and call it."""
+        self._may_ask = True
         try:
             yield
         finally:
-            self.enforce()
+            self._may_ask = False
 
     async def named_unallowed(self) -> list[Traffic]:
         """Return the traffic that lacks permission, with names in place of IP addresses where there are any."""
@@ -155,7 +196,7 @@ class TrafficGuard:
         return list(dict.fromkeys(named))
 
     async def blocking_error(self) -> RaftchaosError | None:
-        """Return the error for the traffic that has lacked permission since `enforce`, if there was any."""
+        """Return the error for the traffic that has ended the trials, if there was any."""
         if not (named := await self.named_unallowed()):
             return None
         message = f"the scan has stopped at traffic that its first runs did not show:{describe_traffic(named)}"
@@ -181,6 +222,11 @@ class TrafficGuard:
                 entry = replace(entry, is_blocked=True)
             entries[name, entry.reason] = replace(entry, address=name)
         return (*entries.values(), *(entry for entry in captured if entry.address not in replaced))
+
+
+def _refusal(traffic: Sequence[Traffic]) -> ScanNotStarted:
+    message = f"the scan has blocked this traffic, which it would repeat hundreds of times:{describe_traffic(traffic)}"
+    return ScanNotStarted.because(StartProblem.TRAFFIC_NOT_ALLOWED, message, hint=advise_on_traffic(traffic))
 
 
 def _role_of_command(plan: ScanPlan) -> Sender:

@@ -6,7 +6,7 @@ from typing import Final
 from raftchaos.common.text import format_names
 from raftchaos.proxy.results.calls import DatabaseLogin
 from raftchaos.scan.model.rows import NEWEST_ROWS, DatabaseAccess, TableLimit, UnreadReason
-from raftchaos.scan.model.settings import DATABASE_PASSWORD_VARIABLE
+from raftchaos.scan.model.settings import password_variable
 from raftchaos.scan.wording.sentences import paragraph
 
 _CAUSES: Final = {
@@ -20,12 +20,6 @@ _CAUSES: Final = {
     UnreadReason.FEW_CONNECTIONS: "the server has too few connections to spare",
     UnreadReason.REPLICA: "it is a read-only replica",
     UnreadReason.FAILED: "several readings in a row have failed",
-}
-_PASSWORD_ADVICE: Final = f"Set {DATABASE_PASSWORD_VARIABLE} to the password of the service's database user."
-_ADVICE: Final = {
-    UnreadReason.NO_PASSWORD: _PASSWORD_ADVICE,
-    UnreadReason.LOGIN_REFUSED: _PASSWORD_ADVICE,
-    UnreadReason.FEW_CONNECTIONS: "Raise its limit on connections.",
 }
 _LIMIT_SENTENCES: Final = {
     TableLimit.NEWEST_ROWS: f"Read only the newest {NEWEST_ROWS:,} rows of {{}}.",
@@ -48,7 +42,15 @@ def describe_access(
         return f"Reading {subject}. To turn that off, pass --no-rows."
     detail = "" if server_message is None or reason is UnreadReason.NO_PASSWORD else f": {server_message.rstrip('.')}"
     problem = f"note: {subject} are not read, because {_CAUSES[reason]}{detail}."
-    return paragraph(problem, "Only its statements are judged.", _ADVICE.get(reason, ""))
+    return paragraph(problem, "Only its statements are judged.", _advise([dependency], reason))
+
+
+def _advise(dependencies: Sequence[str], reason: UnreadReason) -> str:
+    """Return a sentence that says how to let the scan read some databases, or an empty string."""
+    if reason in (UnreadReason.NO_PASSWORD, UnreadReason.LOGIN_REFUSED):
+        variables = " and ".join(map(password_variable, dependencies))
+        return f"Set {variables} to the password of the service's database user."
+    return "Raise its limit on connections." if reason is UnreadReason.FEW_CONNECTIONS else ""
 
 
 def summarize_databases(databases: Sequence[DatabaseAccess]) -> str:
@@ -56,7 +58,7 @@ def summarize_databases(databases: Sequence[DatabaseAccess]) -> str:
     sentences = []
     for reason, cause in _CAUSES.items():
         if names := [database.dependency for database in databases if database.unread_reason is reason]:
-            sentences += [f"The rows of {format_names(names)} were not read, because {cause}.", _ADVICE.get(reason, "")]
+            sentences += [f"The rows of {format_names(names)} were not read, because {cause}.", _advise(names, reason)]
     tables = [table for database in databases for table in database.limited_tables]
     for limit, sentence in _LIMIT_SENTENCES.items():
         if names := list(dict.fromkeys(table.table for table in tables if table.limit is limit)):

@@ -55,7 +55,7 @@ class ScanEnvironment:
         self.sqlite = SqliteWatch()
         self.databases = ScannedDatabases(
             locate=self._server_address,
-            passwords=Passwords(self._service_settings, plan.database_password),
+            passwords=Passwords(self._service_settings, plan.database_password, plan.passwords_by_database),
             on_notice=lambda notice: self.on_notice(notice),
             is_enabled=plan.reads_rows,
         )
@@ -97,7 +97,12 @@ class ScanEnvironment:
 
     @property
     def _uses_hooks(self) -> bool:
-        return self.plan.finds_source_lines and self.plan.worker is None
+        return self.plan.finds_source_lines and self.plan.has_requests and self.plan.worker is None
+
+    @property
+    def has_failed_with_hooks(self) -> bool:
+        """Whether the program was given the hooks that read its stacks, and has exited with an error."""
+        return self._uses_hooks and self.program is not None and bool(self.program.exit_code())
 
     async def _open_compose_service(
         self, proxies: LocalProxies, project: Project, cleanup: contextlib.AsyncExitStack

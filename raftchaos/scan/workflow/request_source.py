@@ -2,9 +2,9 @@
 
 A scan gets them in sets: the user's single requests, each of the user's flows, and then each flow of the document.
 
-What the user has written is run before the first fault, by `prepare`. So its mistakes end the scan at once, one
-question covers its traffic, and its secrets are known before anything is recorded. The flows of a document are made
-only when the scan asks for them, between trials. They bring no new secret, since they share the login of the start.
+What the user has written is run before the first fault, by `prepare`. So its mistakes and its traffic show at once,
+and its secrets are known before anything is recorded. The flows of a document are made only when the scan asks for
+them, between trials. They bring no new secret, since they share the login of the start.
 """
 
 from collections import deque
@@ -87,7 +87,10 @@ class ServiceRequests:
 
     def _create_maker(self, api: DocumentedService) -> FlowMaker:
         same_origin = [request.declared for request in self._given if request.session is api.session]
-        maker = api.flow_maker(same_origin, self._flows.rate_limit, self._before_operation, self._environment.secrets)
+        secrets = self._environment.secrets
+        maker = api.flow_maker(
+            same_origin, self._flows.rate_limit, self._before_operation, self._guard.allows_retry, secrets
+        )
         maker.on_clean_up = lambda: self._environment.on_event(FlowFinishing(CLEAN_UP_SECONDS))
         return maker
 
@@ -201,7 +204,7 @@ class ServiceRequests:
         return new
 
     async def check_traffic(self) -> None:
-        """Return once all traffic of the requests so far may be repeated. Raises `ScanNotStarted`."""
+        """Return once all traffic of the requests so far is allowed. Raises `ScanNotStarted`."""
         await self._guard.check(awaits_later_work=self._has_unchecked_writes)
         self._has_unchecked_writes = False
 
@@ -227,7 +230,7 @@ class ServiceRequests:
 
     async def _make_flow_between_trials(self, maker: FlowMaker) -> None:
         try:
-            if self._guard.ask is None:  # Without a terminal, new traffic stays blocked, and ends the scan.
+            if self._guard.ask is None:  # Without a terminal, new traffic ends the scan.
                 await self._make_flow(maker)
                 return
             with self._guard.first_runs():

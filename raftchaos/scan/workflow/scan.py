@@ -7,6 +7,7 @@ The steps are:
 
 1. Start the proxy process. It injects nothing yet, but the proxies record each connection from its beginning.
 2. Start the program, and wait until it works (`startup`). The scan's time counts from there.
+   After a new permission for traffic, or if the hooks may have ended the program, go back to step 1.
 3. Let the `engine` learn the calls and run the trials. It takes further requests as it needs them (`request_source`).
 4. Add to its result what the engine cannot know, and stop the program and the proxy process.
 """
@@ -14,7 +15,7 @@ The steps are:
 import asyncio
 import contextlib
 import dataclasses
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -31,10 +32,12 @@ from raftchaos.scan.databases.sqlite.session import SqliteSession
 from raftchaos.scan.engine.engine import Engine
 from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.inputs.plan import (
+    HooksLeftOut,
     JobNotRun,
     ScanNotice,
     ScanNotStarted,
     ScanPlan,
+    StartProblem,
 )
 from raftchaos.scan.model.accepted_entries import Acceptance
 from raftchaos.scan.model.cases import Gap
@@ -76,6 +79,13 @@ from raftchaos.scan.workloads.requests import RequestWorkload, Service
 lazy from raftchaos.scan.recording.files import Recorder  # Some builds of Python lack the module `lzma`.
 
 
+class _StartAgain(Exception):
+    """The start has failed for a reason that this plan removes."""
+
+    def __init__(self, plan: ScanPlan) -> None:
+        self.plan = plan
+
+
 class Scan:
     """A single scan. Its attributes stay available after `run` has ended, even if it was cancelled."""
 
@@ -92,6 +102,7 @@ class Scan:
         self.unallowed_traffic: list[Traffic] = []
         """The traffic to other machines that a dry run has seen, and for which a scan would need permission."""
         self._environment = ScanEnvironment(plan)
+        self._wants_source_lines = plan.finds_source_lines
         self._replay = Replay.parse(plan.replay) if plan.replay else None
         self._shard = plan.shard if self._replay is None else None
         self._selection = _select_checks(plan)
@@ -146,19 +157,14 @@ class Scan:
         """Run the scan. Return its result, or None after a dry run.
 
         However it ends, its faults are reverted and its command is stopped. `ask` decides about traffic to other
-        machines that the plan does not allow. Without it, the scan does not start in that case. `ask_token` is
-        called if the service of an OpenAPI document needs a token, and the plan has none.
+        machines that the plan does not allow, and that was therefore blocked. Without it, the scan ends there.
+        `ask_token` is called if the service of an OpenAPI document needs a token, and the plan has none.
 
         Raises:
             ScanNotStarted: The service or the batch job does not work without faults, or has no dependency.
             UsageError: The command cannot be started, or the OpenAPI document is unusable.
             RaftchaosError: The proxy process cannot be started, or the address of a named proxy is taken.
         """
-        environment = self._environment
-        environment.on_event = on_event
-        environment.on_notice = on_notice
-        environment.guard.ask = ask
-        self._startup.ask_token = ask_token
         if not (self._plan.proxies or self._plan.starts_program):
             raise start_errors.no_proxy_error(self._plan)
         refuse_proxies_of_service(self._plan.proxies, self._startup.origins)
@@ -166,13 +172,27 @@ class Scan:
             application = self._plan.application
             on_notice(JobNotRun(public_name(self._plan.command), None if application is None else application.file))
             return None
+        while True:
+            self._environment.on_event = on_event
+            self._environment.on_notice = on_notice
+            self._environment.guard.ask = ask
+            self._startup.ask_token = ask_token
+            try:
+                return await self._start_and_run()
+            except _StartAgain as again:
+                self._environment = ScanEnvironment(again.plan)
+                self._startup = Startup(self._environment)
+
+    async def _start_and_run(self) -> ScanResult | None:
+        environment = self._environment
         async with contextlib.AsyncExitStack() as cleanup:
             proxies = await environment.open(cleanup)
             # This callback runs after the clean-up of the flows.
             cleanup.push_async_callback(self._announce_data_left_behind)
             flows = await self._startup.open_flows(cleanup)
             if self._plan.is_dry_run:
-                await self._startup.start(flows)
+                async with self._starting():
+                    await self._startup.start(flows)
                 self.unallowed_traffic = await environment.guard.named_unallowed()
                 return None
             session = await cleanup.enter_async_context(ProxySession(proxies))
@@ -204,6 +224,25 @@ class Scan:
 
     # ---- Before the engine
 
+    @contextlib.asynccontextmanager
+    async def _starting(self) -> AsyncIterator[None]:
+        """Guard all that precedes the first fault. Raise `_StartAgain` if the scan itself may have made that fail."""
+        environment = self._environment
+        try:
+            async with environment.guard.starting():
+                yield
+        except RaftchaosError as error:
+            if environment.guard.unallowed:
+                allowed = (*self._plan.allowed_traffic, *await environment.guard.request_permission())
+                raise _StartAgain(dataclasses.replace(self._plan, allowed_traffic=allowed)) from error
+            # A runtime can fail before a hook gets control, as Node.js does in a working directory that it cannot read.
+            has_exited = isinstance(error, ScanNotStarted) and error.details["problem"] == StartProblem.COMMAND_EXITED
+            if has_exited and environment.has_failed_with_hooks:
+                raise _StartAgain(dataclasses.replace(self._plan, finds_source_lines=False)) from error
+            raise
+        if self._wants_source_lines and not self._plan.finds_source_lines:
+            environment.on_notice(HooksLeftOut())
+
     async def _scan_requests(
         self, session: ProxySession, flows: ServiceFlows, cleanup: contextlib.AsyncExitStack
     ) -> ScanResult:
@@ -214,7 +253,8 @@ class Scan:
             trace_session = self._startup.api.watch(trace_session, environment.databases)
         trace_session = SqliteSession(trace_session, environment.sqlite_databases, lambda: bool(session.end_error))
         environment.sqlite_databases.background_calls = lambda: self._knowledge.background.keys
-        service = await self._startup.start(flows)
+        async with self._starting():
+            service = await self._startup.start(flows)
         requests = self._needed_requests(service)
         service = dataclasses.replace(
             service, requests=requests, verifier=self._verifier, rows=environment.rows, secrets=environment.secrets
@@ -248,8 +288,9 @@ class Scan:
         local_command = program if isinstance(program, ScannedCommand) else None
         jobs = await cleanup.enter_async_context(create_job_tracker(plan.worker, local_command))
         workload = JobWorkload(self._trial_session(session), program, jobs, plan, environment.on_event)
-        await workload.prepare(environment.guard)
-        await environment.guard.check(awaits_later_work=False)
+        async with self._starting():
+            await workload.prepare(environment.guard)
+            await environment.guard.check(awaits_later_work=False)
         await environment.sqlite.count_writes()
         if not workload.has_seen_calls:
             raise start_errors.no_dependency_error(environment)
@@ -326,7 +367,7 @@ class Scan:
         if self._plan.worker is not None or self._startup.batch_job is not None:
             return NoLocation.WORKER_OR_BATCH_JOB
         if not self._plan.finds_source_lines:
-            return NoLocation.TURNED_OFF
+            return NoLocation.HOOK_FAILED if self._wants_source_lines else NoLocation.TURNED_OFF
         if inspector is None:
             return NoLocation.NOT_STARTED_BY_SCAN
         return None if inspector.can_locate else NoLocation.REMOTE_ENGINE
@@ -357,8 +398,7 @@ class Scan:
     def _cancel_on_danger(self, cancel: Callable[[], None]) -> None:
         """Call `cancel` at traffic that is not allowed, a change of an existing record, or a failure of a sidecar."""
         environment = self._environment
-        environment.guard.on_blocked = cancel
-        environment.guard.enforce()
+        environment.guard.begin_trials(cancel)
         maker = None if self.source is None else self.source.maker
         if maker is not None:
             maker.on_late_change = cancel

@@ -190,7 +190,13 @@ class DocumentedApi:
             session = session_for(origin, create_http_requests(given, None, None))
             await service.load_document(session, time.monotonic() + 30)
             await service.log_in(None)
-            maker = service.flow_maker(given, RateLimit(30), lambda _: asyncio.sleep(0), lambda: service.secrets)
+            maker = service.flow_maker(
+                given,
+                RateLimit(30),
+                lambda _: asyncio.sleep(0),
+                lambda: asyncio.sleep(0, False),
+                lambda: service.secrets,
+            )
             if before_flows is not None:
                 await before_flows(maker)
             while await maker.next_requests() is not None:

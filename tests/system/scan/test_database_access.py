@@ -3,6 +3,7 @@
 import json
 import lzma
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -89,10 +90,15 @@ def test_a_server_behind_a_unix_socket_is_read(project: Project, server: SqlServ
     assert "unreadReason" not in database
 
 
-def test_without_a_password_the_scan_says_how_to_give_it(project: Project) -> None:
+def test_without_a_password_the_scan_names_the_variable_that_gives_it(project: Project) -> None:
     output, database = project.scan()
     assert database["unreadReason"] == "no_password"
-    assert f"Only its statements are judged. Set {PASSWORD_VARIABLE}" in output
+    advice = re.search(rf"Only its statements are judged. Set ({PASSWORD_VARIABLE}_\w+)", output)
+    assert advice is not None, output
+
+    _, database = project.scan(**{advice[1]: PASSWORD})
+    assert "unreadReason" not in database
+    assert PASSWORD not in (project.folder / "environment.json").read_text()
 
 
 def test_the_user_can_turn_reading_off(project: Project) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.scan.evidence.stacks import Frame, Origin, Stack
 from raftchaos.scan.source_lines.process_inspector import HookFolder, ProcessInspector, hook_variables
 from raftchaos.scan.targets.process import LoggedCommand
@@ -41,6 +42,34 @@ sys._current_frames = lambda: time.sleep(0.8) or current_frames()
 print("ready", flush=True)
 time.sleep(600)
 """
+ENDS_SUBINTERPRETER = """
+import _xxsubinterpreters as interpreters
+interpreters.destroy(interpreters.create(isolated=False))
+print("done", flush=True)
+"""
+BUILDS_TUPLES = """
+import sys, time, types
+sys.modules["eventlet"] = sys.modules["greenlet"] = types.SimpleNamespace(greenlet=type("greenlet", (), {}))
+objects = [[] for _ in range(300_000)]
+end = time.monotonic() + 3
+while time.monotonic() < end:
+    tuple(number for number in range(100_000))
+print("done", flush=True)
+"""
+REPLACES_ERROR = """
+globalThis.Error = class {};
+setInterval(() => new Promise(() => {}), 10);
+setTimeout(() => console.log("done"), 2000);
+"""
+NODE_SERVICE = """
+const http = require("http");
+const [port, dependencyPort] = process.argv.slice(2);
+const respond = (request, response) =>
+  http
+    .get(`http://127.0.0.1:${dependencyPort}/`, (reply) => reply.resume().on("end", () => response.end()))
+    .on("error", () => response.writeHead(503).end());
+http.createServer(respond).listen(port, "127.0.0.1");
+"""
 
 
 @contextlib.asynccontextmanager
@@ -56,7 +85,8 @@ async def hooked(folder: Path, *command: str) -> AsyncIterator[tuple[HookFolder,
         async with asyncio.timeout(60):
             yield hooks, process.stdout
     finally:
-        os.killpg(process.pid, signal.SIGKILL)
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
         await process.communicate()  # The pipe stays open until the command's children have ended too.
 
 
@@ -121,16 +151,37 @@ async def test_a_snapshot_does_not_wait_for_the_process_of_an_earlier_job(tmp_pa
         assert await hooks.snapshot(is_running=lambda pid: True)
 
 
+@pytest.mark.parametrize(
+    "command",
+    [("python3.11", "-c", ENDS_SUBINTERPRETER), ("python3.11", "-c", BUILDS_TUPLES), ("node", "-e", REPLACES_ERROR)],
+    ids=["subinterpreter", "tuples", "replaced Error"],
+)
+async def test_a_program_survives_its_hook(tmp_path: Path, command: tuple[str, ...]) -> None:
+    require_programs(command[0])
+    async with hooked(tmp_path, *command) as (hooks, output):
+        line = asyncio.create_task(output.readline())
+        while not line.done():
+            await hooks.snapshot(is_running=lambda pid: False)
+            await asyncio.sleep(0.05)
+    assert line.result() == b"done\n"
+
+
 @pytest.mark.root
-def test_node_starts_after_a_change_of_the_user(project: Project) -> None:
+@pytest.mark.parametrize("may_read_directory", [True, False])
+def test_node_starts_after_a_change_of_the_user(project: Project, may_read_directory: bool) -> None:
     require_programs("node", "setpriv")
-    job = f"require('http').get('http://127.0.0.1:{project.dependency_port}/', response => response.resume())"
-    # With `--require`, Node.js 26 looks for a package.json in its working directory, and exits if it may not.
-    command = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "env", "--chdir=/", "node", "--eval", job]
-    with tempfile.TemporaryDirectory(dir="/tmp") as folder:  # Other users cannot enter the folders of pytest.
-        Path(folder).chmod(0o755)
+    port = free_port()
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder, tempfile.TemporaryDirectory(dir="/tmp") as code:
+        for each in (folder, code):  # Other users cannot enter the folders of pytest.
+            Path(each).chmod(0o755)
+        Path(code, "main.js").write_text(NODE_SERVICE)
+        Path(code, "closed").mkdir(mode=0o700)
+        # With `--require`, Node.js 26 looks for a package.json in its working directory, and exits if it may not.
+        directory = code if may_read_directory else f"{code}/closed"
+        command = ["env", f"--chdir={directory}", "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
+        command += ["node", f"{code}/main.js", str(port), str(project.dependency_port)]
         project.environment["TMPDIR"] = folder
-        report = project.scan("--check=retry_storm", "--", *command, code=0)
+        report = project.scan("--check=wrong_status", f"--url=http://127.0.0.1:{port}/", "--", *command, code=0)
         assert f"localhost:{project.dependency_port}" in json.dumps(report["result"])
         assert not os.listdir(folder)
 

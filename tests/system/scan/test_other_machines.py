@@ -27,8 +27,6 @@ SERVICE = ("--", *PROGRAM, "service")
 URL = f"http://127.0.0.1:{SERVICE_PORT}/"
 WEB = f"{TwoHosts.THERE[0]}:{WEB_PORT}"
 MAIL = f"{TwoHosts.THERE[0]}:{MAIL_PORT}"
-RUNS_TO_MAKE_A_REQUEST = 5
-"""Two runs find a creation, two find its flow, and one sends that as a whole."""
 FLOW = f"--flow=curl -fsS -d '' {WEB} && curl -fsS -d '' {TwoHosts.HERE[0]}:{WEB_PORT} && curl -fsS -d '' {URL}"
 
 
@@ -79,20 +77,17 @@ def project(tmp_path: Path) -> Iterator[Project]:
         hosts.close()
 
 
-def test_a_flow_runs_once_without_permission(project: Project) -> None:
-    assert project.refused(FLOW, *SERVICE) == [
-        f"the flow sends HTTP writes to {WEB}",
-        f"the service sends mail to {MAIL}",
-    ]
-    assert project.received() == {"POST": 1, "mail": 1}
+def test_no_write_of_a_flow_passes_without_permission(project: Project) -> None:
+    assert project.refused(FLOW, *SERVICE) == [f"the flow sends HTTP writes to {WEB}"]
+    assert not project.received()
 
 
-def test_a_request_is_sent_once_without_permission(project: Project) -> None:
+def test_no_mail_of_a_request_passes_without_permission(project: Project) -> None:
     assert project.refused(f"--url=POST {URL} {{}}", *SERVICE) == [f"the service sends mail to {MAIL}"]
-    assert project.received() == {"mail": 1}
+    assert not project.received()
 
 
-def test_a_batch_job_runs_once_even_if_it_uses_a_forward_proxy(project: Project) -> None:
+def test_a_batch_job_only_reads_even_if_it_uses_a_forward_proxy(project: Project) -> None:
     project.environment["http_proxy"] = f"http://127.0.0.1:{WEB_PORT}"
     direct = "curl --noproxy '*'"
     job = f"curl -d '' http://bank.example/; {direct} {WEB}; {direct} https://{WEB}"
@@ -103,11 +98,11 @@ def test_a_batch_job_runs_once_even_if_it_uses_a_forward_proxy(project: Project)
     assert project.received() == {"GET": 1}
 
 
-def test_a_worker_does_one_job_without_permission(project: Project) -> None:
+def test_no_mail_of_a_worker_passes_without_permission(project: Project) -> None:
     (project.folder / "queue").touch()
     producer = "--enqueue=sh -c 'while read job; do echo $job >> queue; echo ok; done'"
     assert project.refused(producer, "--done=done", "--", *PROGRAM, "worker") == [f"the worker sends mail to {MAIL}"]
-    assert project.received() == {"mail": 1}
+    assert not project.received()
 
 
 def test_an_option_and_an_answer_allow_traffic_without_faults(project: Project) -> None:
@@ -149,7 +144,7 @@ def test_the_user_is_asked_about_the_traffic_of_a_later_flow(project: Project, a
         assert f"mail to {MAIL}\r\nAllow it?" in screen.read(4096).decode()
     is_refused = answer == b"n"
     assert (report["result"].get("stoppedBy") == Gap.TRAFFIC_NOT_ALLOWED) is is_refused
-    assert (project.received()["mail"] <= RUNS_TO_MAKE_A_REQUEST) is is_refused
+    assert (not project.received()) is is_refused
 
 
 def test_an_alert_under_a_fault_is_blocked_and_ends_the_scan_without_a_finding(project: Project) -> None:

@@ -24,6 +24,8 @@ const MINIFIED_LINE_LENGTH = 200; // The average in a file. Code that people wri
 const FRAME = /^\s+at (?:async )?(?:(.*?) \()?((?:file:\/\/)?\/.*|node:.*undici):(\d+):(\d+)\)?$/;
 const PACKAGE = /.*\/node_modules\/((?:@[^/]+\/)?[^/]+)/;
 const SCRIPT = process.argv[1]; // The program may change its arguments.
+const NativeError = Error; // It may also replace this class, or its method.
+const { captureStackTrace } = Error;
 
 const requestStarts = channel("http.server.request.start");
 const isInRequest = new AsyncLocalStorage();
@@ -43,11 +45,15 @@ function track(promise, parent) {
   const isBackground = !isInRequest.getStore();
   if ((isBackground && !tracksBackground) || pending.size >= MAX_PROMISES) return;
   const creation = { createdAt: Date.now() / 1000, isBackground, parent: pending.get(parent) };
-  const limit = Error.stackTraceLimit;
-  Reflect.set(Error, "stackTraceLimit", MAX_FRAMES); // Unlike an assignment, this does not throw if `Error` is frozen.
-  Error.captureStackTrace(creation, track);
-  Reflect.set(Error, "stackTraceLimit", limit);
-  pending.set(promise, creation);
+  try {
+    const limit = NativeError.stackTraceLimit;
+    Reflect.set(NativeError, "stackTraceLimit", MAX_FRAMES); // Unlike an assignment, this works if it is frozen.
+    captureStackTrace(creation, track);
+    Reflect.set(NativeError, "stackTraceLimit", limit);
+    pending.set(promise, creation);
+  } catch {
+    // An exception in a promise hook would end the program. The stack may be nearly full, so this promise is left out.
+  }
 }
 
 function readSourceMap(file) {

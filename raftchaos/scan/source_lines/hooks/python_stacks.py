@@ -11,6 +11,7 @@ import _signal  # type: ignore[import-not-found]
 import _thread
 import gc
 import importlib
+import itertools
 import os
 import sys
 import time
@@ -97,8 +98,17 @@ def _tasks(task_class: type) -> list[Any]:
 
 
 def _instances(cls: type) -> list[Any]:
+    """Return the instances of a class.
+
+    A thread that is building a tuple gets a SystemError if the list of all objects refers to that tuple. So the three
+    steps are lazy iterators, which one call consumes without running any bytecode, and so without a switch of threads.
+    """
+    objects: list[Any] = []
+    fill = map(objects.extend, itertools.starmap(gc.get_objects, [()]))
     # `isinstance` would read `__class__`, which makes a lazy object of Django run its code.
-    return [candidate for candidate in gc.get_objects() if issubclass(type(candidate), cls)]
+    select = itertools.compress(objects, map(cls.__subclasscheck__, map(type, objects)))
+    clear = itertools.starmap(objects.clear, [()])
+    return list(itertools.chain(fill, select, clear))[1:-1]  # The first and the last step each yield None.
 
 
 def _stacks() -> list[dict[str, Any]]:
@@ -243,7 +253,7 @@ def _serve() -> None:
                 _remove_replies_of_ended_processes()
             answered = number
             _sleep(_ACTIVE_POLL_SECONDS if number else _IDLE_POLL_SECONDS)
-    except (OSError, ImportError):  # The scan has ended, or this process now belongs to another user.
+    except Exception:  # noqa: BLE001 - The scan has ended, or the process has changed its user or its modules.
         return
 
 
@@ -256,6 +266,15 @@ def _start() -> None:
         return
     finally:
         _signal.pthread_sigmask(_signal.SIG_SETMASK, mask)
+
+
+def _is_main_interpreter() -> bool:
+    """Return whether this is not a subinterpreter. Python 3.11 aborts if one of those ends with a further thread."""
+    try:
+        _signal.set_wakeup_fd(_signal.set_wakeup_fd(-1))
+    except ValueError:  # Only the main interpreter handles signals.
+        return False
+    return True
 
 
 def _load_hidden_sitecustomize() -> None:
@@ -272,8 +291,9 @@ def _load_hidden_sitecustomize() -> None:
 
 
 if __name__ == "sitecustomize":
-    # The idle thread holds no lock, so it cannot cause the deadlock of which Python 3.12 warns.
-    warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning)
-    os.register_at_fork(after_in_child=_start)
-    _start()
+    if _is_main_interpreter():
+        # The idle thread holds no lock, so it cannot cause the deadlock of which Python 3.12 warns.
+        warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning)
+        os.register_at_fork(after_in_child=_start)
+        _start()
     _load_hidden_sitecustomize()

@@ -40,6 +40,7 @@ class LiveSender:
         timeout: The seconds for which each request may wait.
         start_seconds: How long the service may still answer that it is unavailable.
         before_send: Is awaited with the operation of each request, and may end the scan by raising an error.
+        allows_retry: Returns whether a request may have failed for lack of a permission that is now given.
     """
 
     def __init__(
@@ -50,6 +51,7 @@ class LiveSender:
         rate_limit: RateLimit,
         secrets: Callable[[], Sequence[str]],
         before_send: Callable[[Operation], Awaitable[None]],
+        allows_retry: Callable[[], Awaitable[bool]],
         ledger: Ledger,
     ) -> None:
         self._ledger = ledger
@@ -59,6 +61,7 @@ class LiveSender:
         self._rate_limit = rate_limit
         self._secrets = secrets
         self._before_send = before_send
+        self._allows_retry = allows_retry
         self.first_sends: dict[str, Period] = {}
         """The time of each operation's first good request, when the caches of the service were still cold."""
 
@@ -67,6 +70,8 @@ class LiveSender:
         self._ledger.keep_run(values)
         await self._session.renew_token()
         reply = await self._send_once(step, values)
+        while not reply.outcome.is_good and await self._allows_retry():
+            reply = await self._send_once(step, values)
         if reply.outcome.blames_client and await self._session.renew_token():
             reply = await self._send_once(step, values)
         while await self._rate_limit.wait(step.operation.name, reply.outcome):

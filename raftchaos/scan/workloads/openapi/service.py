@@ -231,6 +231,7 @@ class DocumentedService:
         given: Sequence[DeclaredRequest],
         rate_limit: RateLimit,
         before_send: Callable[[Operation], Awaitable[None]],
+        allows_retry: Callable[[], Awaitable[bool]],
         secrets: Callable[[], Sequence[str]],
     ) -> FlowMaker:
         """Return the maker of the flows, which has sent nothing yet. Call `log_in` first.
@@ -238,6 +239,7 @@ class DocumentedService:
         Args:
             given: The user's own requests, which take the place of the operations with their names.
             before_send: Is awaited with the operation of each request, and may end the scan by raising an error.
+            allows_retry: Returns whether a request may have failed for lack of a permission that is now given.
             secrets: Returns the values that no message may show, including the latest token.
         """
         plan = self._plan
@@ -245,7 +247,9 @@ class DocumentedService:
         ledger = Ledger(OverwriteDetector(catalog, plan.settings.tables), self._trace, self._audit)
         self._ledger = ledger
         timeout = plan.settings.timeout_seconds
-        sender = LiveSender(self.session, timeout, plan.start_error_seconds, rate_limit, secrets, before_send, ledger)
+        sender = LiveSender(
+            self.session, timeout, plan.start_error_seconds, rate_limit, secrets, before_send, allows_retry, ledger
+        )
         self._maker = FlowMaker(plan, self.document, catalog, self.session, given, ledger, sender, rate_limit)
         return self._maker
 

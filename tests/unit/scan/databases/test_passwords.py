@@ -18,7 +18,9 @@ def candidates(
     server: tuple[CallProtocol, str], *settings: Mapping[str, str], given: str | None = None
 ) -> list[str | None]:
     protocol, address = server
-    return Passwords(lambda: settings, given).candidates(protocol, [address], "app")
+    passwords = Passwords(lambda: settings, given)
+    passwords.note_server("database", protocol)
+    return passwords.candidates("database", [address], "app")
 
 
 def settings_of(command: str) -> dict[str, str]:
@@ -58,6 +60,7 @@ def test_settings_that_name_the_server_and_the_user_give_the_password(
     [
         "DATABASE_URL=postgres://app:pw@db.example.com/shop",
         "DATABASE_URL=postgres://app:pw@localhost:5433/shop",
+        "DATABASE_URL=postgres://app:pw@127.0.0.2/shop",
         "DATABASE_URL=postgres://admin:pw@localhost/shop",
         "DATABASE_URL=mysql://app:pw@localhost/shop",
         "DATABASE_URL=postgres://app:pw@localhost:port/shop",
@@ -80,6 +83,22 @@ def test_the_given_password_follows_that_of_the_settings() -> None:
     assert candidates(POSTGRESQL, *settings, given="given") == ["first", "given"]
     assert candidates(POSTGRESQL, *settings, given="first") == ["first"]
     assert candidates(POSTGRESQL, given="given") == ["given"]
+
+
+def test_among_several_servers_a_given_password_goes_only_to_the_one_that_it_names() -> None:
+    passwords = Passwords(list, "unnamed", {"RAFTCHAOS_DATABASE_PASSWORD_POSTGRES_5433": "named"})
+    for name in ("postgres", "postgres-5433"):
+        passwords.note_server(name, CallProtocol.POSTGRESQL)
+    assert passwords.candidates("postgres", ["127.0.0.1:5432"], "app") == [None]
+    assert passwords.candidates("postgres-5433", ["127.0.0.1:5433"], "app") == ["named"]
+
+
+@pytest.mark.parametrize(("port", "expected"), [("", [[None], [None]]), ("DB_PORT=3306", [[None], ["pw"]])])
+def test_settings_that_fit_two_servers_give_neither_the_password(port: str, expected: list[list[str | None]]) -> None:
+    passwords = Passwords(lambda: [settings_of(f"DB_HOST=localhost DB_USER=app DB_PASSWORD=pw {port}")], None)
+    for protocol, address in (POSTGRESQL, MYSQL):
+        passwords.note_server(address, protocol)
+    assert [passwords.candidates(address, [address], "app") for _, address in (POSTGRESQL, MYSQL)] == expected
 
 
 def test_variables_override_files_and_complete_them(tmp_path: Path) -> None:

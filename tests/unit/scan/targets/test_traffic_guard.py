@@ -10,7 +10,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from raftchaos.capture.traffic import Traffic
+from raftchaos.capture import hosts
+from raftchaos.capture.traffic import Traffic, TrafficKind
 from raftchaos.capture.untouched import UntouchedDestination, UntouchedReason
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.http_client import http_session
@@ -64,7 +65,7 @@ async def guarded(**plan: Any) -> AsyncIterator[Network]:
         yield Network(guard, server, received)
 
 
-async def test_a_refusal_names_all_destinations_as_the_user_knows_them_and_ends_the_writes() -> None:
+async def test_a_refusal_names_all_destinations_as_the_user_knows_them_and_no_write_has_passed() -> None:
     async with guarded() as network:
         await network.send("GET")
         await network.guard.check()
@@ -77,7 +78,7 @@ async def test_a_refusal_names_all_destinations_as_the_user_knows_them_and_ends_
         "  the flow sends HTTP writes to crm.example:8080 (at 203.0.113.7:8080)",
     ]
     assert str(error.hint).endswith(": --allow-traffic bank.example:8080 --allow-traffic crm.example:8080")
-    assert network.received == ["GET", "POST", "PUT"]
+    assert network.received == ["GET"]
 
 
 @pytest.mark.parametrize(
@@ -94,8 +95,7 @@ async def test_a_refusal_names_all_destinations_as_the_user_knows_them_and_ends_
 async def test_only_allowed_writes_pass_during_trials(plan: dict[str, Any], host: str, is_allowed: bool) -> None:
     async with guarded(**plan) as network:
         blocked = asyncio.Event()
-        network.guard.on_blocked = blocked.set
-        network.guard.enforce()
+        network.guard.begin_trials(blocked.set)
         await network.send("POST", host)
         await network.send("GET", host)
         assert network.received == (["POST", "GET"] if is_allowed else ["GET"])
@@ -112,14 +112,16 @@ async def test_an_answer_holds_for_the_rest_of_the_scan_and_the_report_says_what
 
     async with guarded() as network:
         network.guard.ask = agree
-        await network.send("POST")
-        await network.guard.check()
-        network.guard.enforce()
+        network.guard.begin_trials(lambda: None)
+        with network.guard.first_runs():
+            await network.send("PUT")
+            assert await network.guard.allows_retry()
+            assert not await network.guard.allows_retry()
         await network.send("POST")
         await network.send("GET", "cdn.example", is_flow=True)
         await network.guard.check()
         await network.send("POST", "crm.example", is_flow=True)
-    assert (questions, network.received) == ([["bank.example:8080"]], ["POST", "POST", "GET"])
+    assert (questions, network.received) == ([["bank.example:8080"]], ["POST", "GET"])
     bank, cdn, crm = describe_destinations(network.guard.with_traffic([UntouchedDestination(ADDRESS, "remote", 2)]))
     assert bank.startswith("bank.example:8080: it is on another machine. It got HTTP writes.")
     assert cdn == "cdn.example:8080: the flow itself calls it. It got HTTP reads."
@@ -131,7 +133,33 @@ async def test_a_question_without_an_answer_is_refused(monkeypatch: pytest.Monke
     async with guarded() as network:
         network.guard.ask = lambda _: asyncio.Future()
         await network.send("POST", "crm.example")
-        await network.refusal()
+        with pytest.raises(ScanNotStarted):
+            await network.guard.request_permission()
+
+
+async def test_a_start_that_waits_for_blocked_traffic_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(traffic_guard, "_FURTHER_TRAFFIC_SECONDS", 0.01)
+
+    async def start(network: Network) -> None:
+        async with network.guard.starting():
+            await network.send("POST")
+            await asyncio.Future()
+
+    async with guarded() as network:
+        with pytest.raises(ScanNotStarted, match="HTTP writes to bank"):
+            await start(network)
+
+
+async def test_a_host_that_is_slow_to_accept_is_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hosts, "_try_connecting", lambda _: asyncio.Event().wait())
+    monkeypatch.setattr(hosts, "_FIRST_WAIT_SECONDS", 0.01)
+    async with guarded() as network:
+        route = await network.guard.service.route(network.server)
+        with pytest.raises(aiohttp.ClientError):
+            async with http_session() as session, session.post(f"http://{route.proxy}/"):
+                pass
+        assert [traffic.kind for traffic in network.guard.unallowed] == [TrafficKind.WRITE]
+    assert not network.received
 
 
 async def test_a_connection_past_the_relay_needs_permission_unless_it_is_local_or_for_dns() -> None:
@@ -144,17 +172,19 @@ async def test_a_connection_past_the_relay_needs_permission_unless_it_is_local_o
 
 async def test_a_tunnel_at_a_unix_socket_needs_permission() -> None:
     async with guarded() as network:
-        assert not (await network.guard.service.route("unix:/cloudsql/shop", UntouchedReason.TUNNEL)).proxy
-        await until(lambda: bool(network.guard.unallowed))
+        assert (await network.guard.service.route("unix:/cloudsql/shop", UntouchedReason.TUNNEL)).is_refused
         error = await network.refusal()
     assert error.message.endswith("to unix:/cloudsql/shop, which may be a tunnel to another machine")
+    async with guarded(allowed_traffic=("unix:/cloudsql/shop",)) as network:
+        assert not (await network.guard.service.route("unix:/cloudsql/shop", UntouchedReason.TUNNEL)).is_refused
 
 
-async def test_a_dry_run_only_lists_what_needs_permission() -> None:
+async def test_a_dry_run_blocks_and_lists_what_needs_permission() -> None:
     async with guarded(is_dry_run=True) as network:
         await network.send("POST")
         await network.guard.check()
         assert [traffic.destination for traffic in await network.guard.named_unallowed()] == ["bank.example:8080"]
+    assert not network.received
 
 
 def test_a_permission_needs_a_port() -> None:
