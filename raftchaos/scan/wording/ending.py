@@ -19,7 +19,7 @@ from raftchaos.scan.results.scan_result import Refusal, ScanResult, severity_ran
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
 from raftchaos.scan.wording.explanations import explain, explain_gap
 from raftchaos.scan.wording.left_behind import summarize_changes
-from raftchaos.scan.wording.reasons import count_accepted_reasons
+from raftchaos.scan.wording.reasons import count_accepted_reasons, may_advise_acceptance
 from raftchaos.scan.wording.sentences import paragraph
 
 _MAX_NAME_BYTES: Final = 40
@@ -232,7 +232,7 @@ def _describe_action(  # noqa: C901 - one flat case for each action
             suspicion = main_obstacles(result, decision)[0]
             if suspicion.replay is not None and not result.is_replay:
                 return f"try it again with --replay={suspicion.replay}"
-            if _can_accept_all(result, decision):
+            if may_advise_acceptance(result, decision):
                 return f"read the suspicion. If harmless, {_ACCEPT}"
             return "read the suspicion, and look at the service's log"
         case Action.MERGE_SHARDS:
@@ -257,7 +257,7 @@ def _describe_action(  # noqa: C901 - one flat case for each action
 
 def _describe_remedy(obstacle: Reason, result: ScanResult, decision: Decision) -> str:
     if _decisive_note(obstacle, result) is not None:
-        acceptance = f". If harmless, {_ACCEPT}" if _can_accept_all(result, decision) else ""
+        acceptance = f". If harmless, {_ACCEPT}" if may_advise_acceptance(result, decision) else ""
         return f"read the notes{acceptance}"
     if obstacle.code in _REMEDIES:
         return _REMEDIES[obstacle.code]
@@ -265,14 +265,9 @@ def _describe_remedy(obstacle: Reason, result: ScanResult, decision: Decision) -
         return remedy[0].lower() + remedy[1:]
     if obstacle.requirement is not None and obstacle.requirement in decision.shortfalls:
         return f"if that is expected, accept less with --min-coverage={min(decision.shortfalls.values())}"
-    if _can_accept_all(result, decision):
+    if may_advise_acceptance(result, decision):
         return f"if that is expected, {_ACCEPT}"
     return "remove that cause, and scan again"
-
-
-def _can_accept_all(result: ScanResult, decision: Decision) -> bool:
-    """Return whether accepting would lead to a pass. A replay does not read the accepted-findings file."""
-    return not result.is_replay and all(reason.name is not None for reason in decision.obstacles)
 
 
 def _subject_with(gap: Gap, decision: Decision) -> str:

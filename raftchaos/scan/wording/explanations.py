@@ -50,9 +50,8 @@ _GAPS: Final = {
     ),
     Gap.ENOUGH_HOLDS: Explanation("other calls have used up the time for holding each one", "Raise `--max-duration`"),
     Gap.ONE_AT_A_TIME: Explanation(
-        "the service handled one such request at a time, so two could not race",
-        "Use several processes, as in production, or scan again",
-        "If it is one process by design, or locks the session as PHP does, accept this with --update-accepted",
+        "the second request waited inside the service, so two could not race",
+        "Use several processes or threads, and no lock around the whole request",
     ),
     Gap.NEEDS_EARLIER_STEP: Explanation(
         "the flow broke while this step was kept back for a race with the next writing step"

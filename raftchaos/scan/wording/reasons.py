@@ -4,7 +4,8 @@ from typing import Final
 
 from raftchaos.common.verdict import Verdict
 from raftchaos.reports.text import as_sentence, count_of
-from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.model import check_names
+from raftchaos.scan.model.cases import Gap, GapKind
 from raftchaos.scan.results.report import ReasonKind, ReasonStatus, ReportedReason
 from raftchaos.scan.results.scan_result import ScanResult
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
@@ -103,7 +104,23 @@ def count_accepted_reasons(decision: Decision) -> str:
     return " and ".join(phrases)
 
 
-def describe_demands(decision: Decision, min_coverage: int, *, is_replay: bool) -> list[str]:
+def may_advise_acceptance(result: ScanResult, decision: Decision) -> bool:
+    """Return whether accepting all obstacles would lead to a pass, and would hide no race that was not tested.
+
+    A replay does not read the accepted-findings file.
+    """
+    obstacles = decision.obstacles
+    if result.is_replay or any(reason.name is None for reason in obstacles):
+        return False
+    race_checks = (check_names.RACE_CONDITION, check_names.RACE_CONDITION_PAIR)
+    races = [case for case in result.not_tested if case.check in race_checks]
+    codes = {reason.code for reason in obstacles}
+    if Gap.NOTHING_DECIDED in codes:
+        return not races
+    return not any(case.gap_kind is GapKind.UNTESTED and case.reason in codes for case in races)
+
+
+def describe_demands(result: ScanResult, decision: Decision, min_coverage: int) -> list[str]:
     """Return sentences that say what an inconclusive scan lacks for a pass. Any other scan gets none."""
     if decision.verdict is not Verdict.INCONCLUSIVE:
         return []
@@ -117,8 +134,7 @@ def describe_demands(decision: Decision, min_coverage: int, *, is_replay: bool) 
             f"A pass needs {min_coverage}\N{NO-BREAK SPACE}% of the {_SHARES[requirement]}. Follow the advice for "
             f"those that were not tested, or accept less with --min-coverage={percent}."
         )
-    # A replay does not read the accepted-findings file.
-    if obstacles and not is_replay and all(reason.name is not None for reason in obstacles):
+    if obstacles and may_advise_acceptance(result, decision):
         if any(reason.replay is not None for reason in obstacles):
             sentences.append("An unconfirmed weakness may be real, so read its description and replay it first.")
         sentences.append("To pass in spite of all this, add --accepted FILE --update-accepted.")

@@ -155,7 +155,7 @@ def _notes(result: ScanResult, decision: Decision, policy: Policy) -> tuple[str,
     sentences.append(_describe_restarts(result.restarts))
     if result.has_unfinished_flow:
         sentences.append(UNFINISHED_FLOW)
-    sentences += describe_demands(decision, policy.min_coverage, is_replay=result.is_replay)
+    sentences += describe_demands(result, decision, policy.min_coverage)
     if policy.tolerates(Severity.LOW) and not result.is_replay:
         sentences.append(f"Findings below the severity {policy.fail_on} do not fail this scan.")
     return tuple(filter(None, sentences))

@@ -248,6 +248,26 @@ def test_a_scan_with_nothing_but_notes_names_one_and_can_be_accepted() -> None:
     assert build_scan_report(result, accepts_all=True).verdict is Verdict.PASSED
 
 
+@pytest.mark.parametrize("check", ["race_condition", "race_condition.pair", "timeout"])
+@pytest.mark.parametrize("gap", [Gap.ONE_AT_A_TIME, Gap.CALL_NOT_HIT])
+def test_nothing_advises_accepting_an_untested_race(check: str, gap: Gap) -> None:
+    case = Case(check, Site("POST /orders/0", "db", "COMMIT"), CaseStatus.NOT_TESTED, reason=gap)
+    report = build_scan_report(with_gaps(gap, cases=(*SOUND.cases, case)))
+    assert ("--update-accepted" in repr(report)) is (check == "timeout")
+
+
+def test_nothing_advises_accepting_a_note_in_place_of_a_race() -> None:
+    note = Case(
+        "race_condition",
+        TESTED_CALL.site,
+        CaseStatus.NOT_TESTED,
+        reason="shared_connection",
+        explanation="the second copy waited",
+        gap_kind=GapKind.NOTE,
+    )
+    assert "--update-accepted" not in repr(build_scan_report(replace(SOUND, cases=(note,))))
+
+
 def test_the_remedy_of_a_check_is_the_next_step() -> None:
     reason = NotTested("slow", "v1. 2 is slow", remedy="Raise `--timeout`", remark="That takes longer")
     gap = SiteGap(reason.code, reason.text, explanation_parts=reason.parts)
@@ -268,7 +288,7 @@ def test_an_explanation_without_parts_is_the_cause_as_a_whole_and_only_the_endin
 def test_an_undecided_replay_says_what_it_could_not_test() -> None:
     case = Case("race_condition", TESTED_CALL.site, CaseStatus.NOT_TESTED, reason=Gap.ONE_AT_A_TIME)
     result = replace(SOUND, cases=(case,), is_replay=True, stopped_by=Gap.UNDECIDED_REPLAY)
-    assert "could not decide: the service handled one such request at a time" in str(
+    assert "could not decide: the second request waited inside the service" in str(
         build_scan_report(result).ending.reason
     )
 
