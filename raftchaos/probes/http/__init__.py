@@ -6,4 +6,5 @@
 - `response_checks` decides whether a response is good, and `response_shape` compares it with earlier ones.
   `error_signs` finds the errors that a response reports despite its status.
 - `service_client` connects to services, and `response` reads their responses.
+  `send_gate` lets several requests leave at the same moment.
 """

@@ -47,6 +47,7 @@ from raftchaos.probes.catalog.base import WebParameters
 from raftchaos.probes.catalog.http_requests import RequestPlan
 from raftchaos.probes.http.redaction import redact_response
 from raftchaos.probes.http.response import HttpResponse, read_response
+from raftchaos.probes.http.send_gate import gate_hooks
 from raftchaos.probes.spec.load_parameters import LoadParameters
 
 _LOCAL_RESOURCE_ERRNOS: Final = frozenset(
@@ -264,6 +265,7 @@ class ServiceClient:
             timeout=aiohttp.ClientTimeout(total=None),
             auto_decompress=False,
             cookie_jar=aiohttp.DummyCookieJar(),
+            trace_configs=gate_hooks(),
         )
 
     @contextlib.asynccontextmanager

@@ -6,10 +6,13 @@ update or a repeated number, or if both succeed where the second should get stat
 server error after a constraint has rejected a write. A lost update shows in numbers and documents, but not in texts.
 
 Not a finding: a second copy that waits for a lock, is refused, or is asked to retry, and a total that both copies
-compute anew. The case is not tested if the second copy makes no call or waits inside the service, since a second
-process may not wait. Two successes in place of any other refusal are suspicious: they are harmless for a mere change of
-state, but not for a voucher, or for a secret that is deleted when it is read. Two calls with the same idempotency key
-are one change.
+compute anew. Two successes in place of any other refusal are suspicious: they are harmless for a mere change of state,
+but not for a voucher, or for a secret that is deleted when it is read. Two calls with the same idempotency key are one
+change.
+
+If the held call blocks the process or a shared connection, both copies are sent at once instead, while the service is
+suspended. They then meet wherever one awaits something. Without damage, a single event loop that runs SQLite itself has
+passed. Any other service in which the second copy waits is not tested, since a second process may not wait.
 
 In SQLite, each writing transaction is held before it takes the write lock. If it does not wait for that lock, a real
 second request must get status 500, or succeed without its write, for the finding "database is locked".
@@ -110,7 +113,10 @@ def _reason_not_to_pass(comparison: Comparison[Baseline]) -> Exemption | None:
 def _describe(finding: Finding, dependency: Dependency) -> Description:
     if isinstance(finding.evidence, locked_database.DatabaseLocked):
         return locked_database.describe(finding.evidence, dependency)
-    return locked_database.with_sqlite_fix(race_wording.describe(finding, dependency), dependency)
+    description = race_wording.describe(finding, dependency)
+    if finding.evidence.is_in_event_loop:
+        return race_wording.with_event_loop_fix(description)
+    return locked_database.with_sqlite_fix(description, dependency)
 
 
 # ---- Two copies

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Mapping
 from contextlib import AbstractAsyncContextManager
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from raftchaos.scan.databases.broker import BrokerEntries
 from raftchaos.scan.databases.snapshots import Snapshot, TableSnapshot
@@ -11,6 +11,13 @@ from raftchaos.scan.model.rows import UnreadReason
 
 class LockFailed(Exception):
     """The tables could not be locked in time, or the lock has ended before it was released."""
+
+
+class Writer(NamedTuple):
+    """A thread of the service that runs SQLite."""
+
+    process: int
+    thread: int
 
 
 class RowReader(Protocol):
@@ -22,6 +29,10 @@ class RowReader(Protocol):
 
     async def broker_entries(self, dependency: str) -> BrokerEntries | None:
         """Return the entries of a Redis that may be jobs, or None if they cannot be read."""
+        ...
+
+    def writer_of(self, dependency: str, write: str) -> Writer | None:
+        """Return the thread that has last made the write with some name, or None unless that was in SQLite."""
         ...
 
     def lock(self, dependency: str, tables: Collection[str], seconds: float) -> AbstractAsyncContextManager[None]:
@@ -49,6 +60,10 @@ class Database(Protocol):
 
     async def snapshot(self) -> Mapping[str, TableSnapshot]:
         """Return the tables by their names, or none if they cannot be read now. Must not block the event loop."""
+        ...
+
+    def writer_of(self, write: str) -> Writer | None:
+        """Return the thread that `RowReader.writer_of` describes."""
         ...
 
     def lock(self, tables: Collection[str], seconds: float) -> AbstractAsyncContextManager[None]:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.databases.broker import BrokerEntries, BrokerRefused, read_entries
 from raftchaos.scan.databases.passwords import Passwords
-from raftchaos.scan.databases.reader import Database, LockFailed
+from raftchaos.scan.databases.reader import Database, LockFailed, Writer
 from raftchaos.scan.databases.server import DatabaseServer, ServerAddress
 from raftchaos.scan.databases.snapshots import Snapshot, TableSnapshot
 from raftchaos.scan.inputs.plan import ScanNotice
@@ -87,6 +87,9 @@ class ScannedDatabases:
         except BrokerRefused:
             self._refusing_brokers.add(dependency)
             return None
+
+    def writer_of(self, dependency: str, write: str) -> Writer | None:
+        return self._databases[dependency].writer_of(write) if dependency in self._databases else None
 
     def lock(self, dependency: str, tables: Collection[str], seconds: float) -> AbstractAsyncContextManager[None]:
         if dependency not in self._databases:

@@ -130,6 +130,9 @@ class DatabaseServer:
             else:
                 _disconnect(session, since)
 
+    def writer_of(self, write: str) -> None:
+        """Return None, since a server does not show the threads of its clients."""
+
     async def close(self) -> None:
         self._is_closed = True
         self._give_way(now())

@@ -30,6 +30,8 @@ def copies_timeline(
         profiles: That of the request, or those of both requests of a pair.
         stale_reads: The reads of a race that are shown too.
     """
+    if history.is_simultaneous:  # Nothing shows which copy has made a call.
+        return ()
     background_calls = _background_calls(history, profiles)
     copies = {call: None if call in background_calls else _copy_of(call, history) for call in history.trace}
     events: list[tuple[float, TimelineEvent]] = []

@@ -35,6 +35,19 @@ class SecondCopy(Enum):
     """It had made calls and then stopped, as at a lock that the first copy held."""
     NOT_STARTED = auto()
     """It had made no call, as in a service that handles one request at a time."""
+    SIMULTANEOUS = auto()
+    """It was released together with the first one, before either had made a call."""
+
+
+class Blocked(Enum):
+    """What a held call has blocked, so that the second copy of its race could do nothing."""
+
+    EVENT_LOOP = auto()
+    """The only event loop of the service, which runs SQLite itself. Its requests can meet only where they `await`."""
+    SERVICE = auto()
+    """Anything else within the service, such as its only thread or a mutex. A further process would not share that."""
+    CONNECTION = auto()
+    """The connection that both copies use."""
 
 
 @dataclass(frozen=True)
@@ -43,6 +56,8 @@ class Hold:
 
     released_at: float
     second_copy: SecondCopy | None = None
+    blocked: Blocked | None = None
+    """The reason why both copies were sent at once, or None if they were not."""
 
 
 @dataclass(frozen=True)
@@ -241,6 +256,11 @@ class History:
     def has_damage(self) -> bool:
         """Whether the trial has left the service in a state that only a restart may end."""
         return self.recovery.needs_restart
+
+    @property
+    def is_simultaneous(self) -> bool:
+        """Whether a race has sent its requests at once. Its only affected call then merely marks the trial's site."""
+        return self.hold is not None and self.hold.second_copy is SecondCopy.SIMULTANEOUS
 
     @property
     def responded_at(self) -> float:

@@ -52,6 +52,9 @@ def find_stale_reads(comparison: CopyComparison) -> list[StaleRead]:
     held = history.affected_calls[0]
     first_calls = [call for call in history.trace if call.id < held.id]
     second_calls = [call for call in history.trace if call.id > held.id and call.started_at < history.hold.released_at]
+    if history.is_simultaneous:  # Both copies have made the calls that occur twice before the write.
+        first_of_each = _usual_calls(first_calls, profile.last_calls)
+        second_calls = [call for call in first_calls if call not in first_of_each]
     calls_of_both = _usual_calls(_usual_calls(profile.last_calls, first_calls), second_calls)
 
     essential = {write.key for write in essential_writes(profile, comparison.baseline.classifier)}

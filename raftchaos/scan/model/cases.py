@@ -70,7 +70,7 @@ class Gap(StrEnum):
     ENOUGH_HOLDS = "enough_holds"
     """The client has a timeout at other calls, and the spare time for holding further ones is used up."""
     ONE_AT_A_TIME = "one_at_a_time"
-    """A second copy of the request waited inside the service while the first was held."""
+    """A second copy of the request waited inside the service, and was not seen to meet the first."""
     NEEDS_EARLIER_STEP = "needs_earlier_step"
     """The flow broke before the later step of a pair while the earlier one was kept back."""
     ONE_RUN_AT_A_TIME = "one_run_at_a_time"

@@ -13,6 +13,7 @@ A request that is still refused after a restart, or without the possibility of o
 """
 
 import asyncio
+import contextlib
 import itertools
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -319,6 +320,10 @@ class Health:
     async def count_programs(self) -> int:
         """Return the number of the service's programs that are running, or 0 if the scan cannot see them."""
         return await self._service.count_programs() if isinstance(self._service, ServiceTarget) else 0
+
+    def frozen(self) -> contextlib.AbstractAsyncContextManager[None]:
+        """Return a context in which the service is suspended. One that the scan has not started keeps running."""
+        return self._service.frozen() if isinstance(self._service, ServiceTarget) else contextlib.nullcontext()
 
     async def kill(self) -> None:
         """End all processes of the service at once. The caller must restart it."""

@@ -3,6 +3,7 @@
 `Repetition.run` has the steps that all of these share. Each subclass supplies one way to interfere with the first copy.
 """
 
+import asyncio
 import math
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -12,22 +13,34 @@ from typing import ClassVar, Final
 
 from msgspec import structs
 
+from raftchaos.probes.http.send_gate import SendGate
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.later_work import LaterWork
-from raftchaos.scan.history.requests import History, Hold, SecondCopy, is_accepted, is_refusal, is_temporary_failure
+from raftchaos.scan.history.requests import (
+    Blocked,
+    History,
+    Hold,
+    SecondCopy,
+    is_accepted,
+    is_refusal,
+    is_temporary_failure,
+)
 from raftchaos.scan.history.serializability.comparison import Comparison
 from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, is_job, stored_writes
 from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.model.profiles import CallKey
 from raftchaos.scan.model.rows import RowChanges
 from raftchaos.scan.model.trials import Trial
+from raftchaos.scan.planning.paths import selected_calls
+from raftchaos.scan.planning.repetition_results import blocked_by_hold
 from raftchaos.scan.procedures.in_flight import Send, Sends
 from raftchaos.scan.procedures.late_effects import next_attempt_seconds
 from raftchaos.scan.procedures.request import Sendable
 from raftchaos.scan.procedures.row_watch import RowWatch
 from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.proxies.tracer import now
+from raftchaos.scan.targets.process_tree import is_only_event_loop
 
 _JOB_SECONDS: Final = 0.15
 """The least time that a worker gets for a job, even if no later work was learned."""
@@ -61,7 +74,7 @@ class Repetition(ABC):
     async def run(self, grace_seconds: float) -> History:
         """Send the copies, and give the service up to `grace_seconds` to finish what is then still missing."""
         row_watch = await RowWatch.start(self._rows)
-        await self._tracer.inject(self._trial.faults)
+        await self._inject_faults()
         async with self._sends:
             went_as_planned = await self._send_copies(row_watch)
             first = self._sends.started[0]
@@ -75,6 +88,9 @@ class Repetition(ABC):
                 await self._tracer.wait_until(self._is_as_usual, remaining_seconds)
         history = self._history(went_as_planned=went_as_planned)
         return replace(history, rows=await row_watch.changes(), rows_of_first_copy=self._rows_of_first_copy)
+
+    async def _inject_faults(self) -> None:
+        await self._tracer.inject(self._trial.faults)
 
     @abstractmethod
     async def _send_copies(self, row_watch: RowWatch) -> bool:
@@ -266,6 +282,82 @@ class TableRaceRun(RaceRun):
             return trace
         fault_ids = {self._locked_call_id: (_TABLE_LOCK_ID,)}
         return tuple(structs.replace(call, fault_ids=fault_ids.get(call.id, ())) for call in trace)
+
+
+# ---- Sending both copies at once
+
+_CONNECT_SECONDS: Final = 2.0
+"""The longest wait for both connections. A service with one thread may finish only one TLS handshake at a time."""
+_SETTLING_STEPS: Final = 10
+_SETTLING_STEP_SECONDS: Final = 0.01
+_SITE_MARK_ID: Final = "simultaneous"
+
+
+class SimultaneousRun(Repetition):
+    """Connects both copies, and sends them while the service is suspended. No call is held.
+
+    An event loop then finds both in one turn. It begins the second as soon as the first awaits any I/O or timer, so
+    they meet without luck.
+    """
+
+    def __init__(self, trial: Trial, requests: tuple[Sendable, Sendable], service: ScannedService) -> None:
+        super().__init__(trial, requests, service)
+        self._blocked = service.repetition_results.blocked_races[trial.key]
+
+    async def _inject_faults(self) -> None:
+        """Inject nothing. The trial's fault only names the site."""
+
+    async def _send_copies(self, row_watch: RowWatch) -> bool:
+        gate = SendGate()
+        with gate.for_new_tasks():
+            first = self._start_copy()
+            second = self._start_copy()
+        await self._tracer.wait_until(
+            lambda: gate.arrivals > 1 or first.has_ended or second.has_ended, _CONNECT_SECONDS
+        )
+        await _settle()  # The service accepts the connections.
+        async with self._health.frozen():
+            gate.open()
+            await _settle()  # The requests arrive.
+        self._hold = Hold(second.sent_at, SecondCopy.SIMULTANEOUS, self._blocked)
+        return True
+
+    def _trace(self) -> tuple[Call, ...]:
+        """Return the trace with a mark at the trial's call or, if the race has prevented that, at its dependency."""
+        trace = super()._trace()
+        own_calls = self._profile.own_calls(trace, self._knowledge.background)
+        calls = [call for call in own_calls if call.proxy == self._trial.dependency]
+        marked = [*selected_calls(self._trial, calls), *calls][:1]
+        return tuple(structs.replace(call, fault_ids=(_SITE_MARK_ID,)) if call in marked else call for call in trace)
+
+
+async def _settle() -> None:
+    """Pause in several steps. On a busy machine, a single pause might pass without any CPU time."""
+    for _ in range(_SETTLING_STEPS):
+        await asyncio.sleep(_SETTLING_STEP_SECONDS)
+
+
+def run_type_of(trial: Trial, usual_type: type[Repetition], service: ScannedService) -> type[Repetition]:
+    """Return the way to run a trial. `usual_type` is that of its procedure's trials with faults."""
+    if not trial.faults:
+        return SerialRun
+    return SimultaneousRun if trial.key in service.repetition_results.blocked_races else usual_type
+
+
+async def note_if_blocked(history: History, service: ScannedService) -> bool:
+    """Return whether the held call of a race has blocked its second request. If so, the next run sends both at once."""
+    knowledge = service.knowledge
+    if not history.copies:
+        return False
+    blocked = blocked_by_hold(history, knowledge.profiles[history.copies[-1].request], knowledge.background)
+    if blocked is None:
+        return False
+    trial = history.trial
+    writer = None if service.rows is None else service.rows.writer_of(trial.dependency, trial.call)
+    if writer is not None and await asyncio.to_thread(is_only_event_loop, writer.process, writer.thread):
+        blocked = Blocked.EVENT_LOOP
+    service.repetition_results.note_blocked_race(history, blocked)
+    return True
 
 
 # ---- Letting the first copy fail

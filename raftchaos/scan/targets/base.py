@@ -47,6 +47,9 @@ class ServiceTarget(Target, Lifecycle, Protocol):
     async def is_listening(self) -> bool:
         """Return whether the service accepts connections."""
 
+    def frozen(self) -> AbstractAsyncContextManager[None]:
+        """Suspend all processes of the service within a block. The requests that arrive meanwhile wait for its end."""
+
     def prepare_signal(self) -> None:
         """Find the processes that `signal` will address.
 

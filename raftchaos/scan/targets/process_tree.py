@@ -3,6 +3,7 @@
 import contextlib
 import os
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Final
 
 import psutil
@@ -61,3 +62,27 @@ def listening_ports(processes: Iterable[psutil.Process]) -> set[int]:
             sockets = process.net_connections("tcp")
             ports.update(each.laddr.port for each in sockets if each.laddr and each.status == psutil.CONN_LISTEN)
     return ports
+
+
+def is_only_event_loop(process_id: int, thread_id: int) -> bool:
+    """Return whether a thread is an event loop that serves all requests at its ports, as in one process of Node.js.
+
+    That is the main thread of a process that uses epoll, and that has no sibling at the same ports.
+    """
+    if thread_id != process_id:
+        return False
+    try:
+        process = psutil.Process(process_id)
+        siblings = [other for other in psutil.Process(process.ppid()).children() if other != process]
+        descriptors = list(Path(f"/proc/{process_id}/fd").iterdir())
+    except psutil.Error, OSError:
+        return False
+    ports = listening_ports([process])
+    return bool(ports) and any(map(_is_epoll, descriptors)) and ports.isdisjoint(listening_ports(siblings))
+
+
+def _is_epoll(descriptor: Path) -> bool:
+    try:
+        return os.readlink(descriptor) == "anon_inode:[eventpoll]"
+    except OSError:  # It has been closed.
+        return False

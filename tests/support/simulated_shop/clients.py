@@ -35,13 +35,17 @@ class Result(NamedTuple):
 
 
 class Connection:
-    """A connection to the database. It opens with its first statement, and again after it has broken."""
+    """A connection to the database. It opens with its first statement, and again after it has broken.
 
-    def __init__(self, address: str) -> None:
+    Args:
+        turn: A lock for all statements of some connections, as if their driver blocked the process.
+    """
+
+    def __init__(self, address: str, turn: asyncio.Lock | None = None) -> None:
         self.settings: set[str] = set()
         """The state of the session, which ends with the connection."""
         self._address = address
-        self._turn = asyncio.Lock()
+        self._turn = turn or asyncio.Lock()
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
     def close(self) -> None:

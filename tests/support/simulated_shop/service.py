@@ -23,6 +23,8 @@ class Shop:
     def __init__(self, database: Database, database_address: str, queue_address: str, payments: Payments) -> None:
         self.is_repaired = False
         self.has_one_thread = False
+        self.has_blocking_driver = False
+        """Whether each statement stops all other requests, which run again between two statements."""
         self.refuse: Callable[[], web.Response | None] = lambda: None
         """Returns the response of a rate limit, if that refuses the next request."""
         self.refuse_path: Callable[[str], web.Response | None] = lambda path: None
@@ -106,7 +108,10 @@ class Shop:
 
     @contextlib.contextmanager
     def _pooled_connection(self) -> Iterator[Connection]:
-        connection = self._idle_connections.pop() if self._idle_connections else Connection(self._database_address)
+        turn = self._thread if self.has_blocking_driver else None
+        connection = (
+            self._idle_connections.pop() if self._idle_connections else Connection(self._database_address, turn)
+        )
         connection.close_if_broken()
         try:
             yield connection
@@ -151,6 +156,10 @@ class Shop:
 
     async def count_programs(self) -> int:
         return 1
+
+    def frozen(self) -> contextlib.AbstractAsyncContextManager[None]:
+        """Suspend nothing. In virtual time, requests that are sent at once also arrive at once."""
+        return contextlib.nullcontext()
 
     def prepare_signal(self) -> None:
         """Do nothing, because there are no processes to find."""

@@ -53,6 +53,15 @@ def node(library: str, processes: int) -> Command:
     return command
 
 
+def event_loop(port: int) -> list[str]:
+    return [str(install_server("nodejs") / "node"), str(SOURCES / "event_loop.mjs"), str(port)]
+
+
+def with_items(*paths: str) -> list[str]:
+    """Return paths with a body that is new in each send."""
+    return [f'{path} {{"item": "${{unique}}"}}' for path in paths]
+
+
 @dataclass
 class Project:
     folder: Path
@@ -122,8 +131,28 @@ def test_only_the_weak_counters_lose_a_race(project: Project, command: Command, 
 
 
 @pytest.mark.parametrize(("command", "journal"), setups((), one_process=node("better-sqlite3", 1)))
-def test_a_synchronous_process_has_no_race_and_no_pass(project: Project, command: Command, journal: str) -> None:
-    assert races(project.scan(command, COUNTERS, *RACES, journal=journal)) == dict.fromkeys(COUNTERS, "untested")
+def test_an_event_loop_that_awaits_nothing_has_no_race(project: Project, command: Command, journal: str) -> None:
+    assert races(project.scan(command, COUNTERS, *RACES, journal=journal)) == dict.fromkeys(COUNTERS, "passed")
+
+
+def test_races_across_an_await_are_found(project: Project) -> None:
+    result = project.scan(event_loop, with_items("weak/count", "weak/order", "weak/sell"), *RACES)
+
+    assert races(result) == {
+        "weak/count": "lost_update unguarded",
+        "weak/order": "duplicate orders",
+        "weak/sell": "lost_update deferred",
+    }
+    assert all("without an `await`" in finding.description.fix for finding in result.findings)
+
+
+def test_a_sound_event_loop_passes_its_races(project: Project) -> None:
+    paths = ["sound/count", "sound/order", "sound/ignore", "sound/retry", "sound/refuse"]
+
+    result = project.scan(event_loop, with_items(*paths), *RACES)
+
+    assert races(result) == dict.fromkeys(paths, "passed")
+    assert not decide(result, Policy()).obstacles
 
 
 @pytest.mark.parametrize(("command", "journal"), setups(("threads-wal",), threads=python("--threads")))

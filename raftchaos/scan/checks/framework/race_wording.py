@@ -1,7 +1,9 @@
-"""The title, the text and the fix of a race. "The first" is the request that was held."""
+"""The title, the text and the fix of a race. "The first" is the request that was held, or sent first."""
 
 from collections.abc import Mapping, Sequence
 from typing import Final
+
+from msgspec.structs import replace
 
 from raftchaos.proxy.results.calls import CallProtocol, ValueKind, WriteOperation
 from raftchaos.scan.checks.framework.repetition_check import Anomalies
@@ -92,6 +94,11 @@ _OPERATOR_FIX: Final = (
 _COUNTER_FIX: Final = (
     "Take the number from a counter, with one `findOneAndUpdate` and `$inc`, instead of computing it from a read."
 )
+_EVENT_LOOP_FIX: Final = (
+    "Another request runs at each `await`. Do the slow work first, and then read, check and write without an `await` "
+    "in between. Or let a unique constraint or a conditional write decide. A transaction does not separate requests "
+    "that share a connection."
+)
 
 _Fix = tuple[str, Problem | None]
 """The text of a fix, and the `Problem` under which the catalog of advice may have code for it."""
@@ -123,6 +130,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         generic_title = None
         title = f"Two different requests at once {_harm(evidence)}: {held} and {other}"
         meeting = f"While {held} was about to {action}, {other} ran."
+    if evidence.is_simultaneous:
+        meeting = _describe_simultaneous_requests(evidence, held, other)
     first, second = map(describe_outcome, evidence.outcomes)
     fix, problem = _fix_for_copies(evidence, dependency) if evidence.pair is None else _fix_for_pair(evidence)
     damaged_dependency = evidence.anomalies[0].quantity.dependency if evidence.anomalies else None
@@ -142,6 +151,19 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         problem=problem,
         advised_dependency=evidence.database or damaged_dependency,
         caveat=caveat_of(evidence.anomalies),
+    )
+
+
+def with_event_loop_fix(description: Description) -> Description:
+    """Return the description of a race with the fix for requests that have met within one event loop."""
+    return replace(description, fix=_EVENT_LOOP_FIX, problem=None)
+
+
+def _describe_simultaneous_requests(evidence: Anomalies, first: str, second: str) -> str:
+    if evidence.pair is None:
+        return f"Two copies of {first} arrived at once, as after a double click."
+    return (
+        f"Two runs of the flow sent {first} at once." if first == second else f"{first} and {second} arrived at once."
     )
 
 

@@ -1,12 +1,12 @@
 """Reads from the trace of a race whether its requests have met, and why one has failed."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Final
 
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.history.effects import count_calls
-from raftchaos.scan.history.requests import History, SecondCopy, is_server_error
+from raftchaos.scan.history.requests import Blocked, History, SecondCopy, is_server_error
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotTested
 from raftchaos.scan.model.outcomes import Outcome, OutcomeKind
@@ -30,9 +30,15 @@ WAITED_IN_SERVICE: Final = NotTested(
 )
 SHARED_CONNECTION: Final = NotTested(
     "shared_connection",
-    "the second copy waited behind the first on one connection, so no scan of one process can make them race",
+    "the second copy waited behind the first on one connection, so the scan could not choose their order",
     GapKind.NOTE,
 )
+_REASONS_AFTER_BLOCK: Final[Mapping[Blocked, Exemption | None]] = {
+    Blocked.EVENT_LOOP: None,
+    Blocked.SERVICE: Gap.ONE_AT_A_TIME,
+    Blocked.CONNECTION: SHARED_CONNECTION,
+}
+"""What a race without damage leaves open if its requests were sent at once. Only in an event loop must they meet."""
 
 
 def why_no_overlap(history: History) -> Exemption | None:
@@ -54,6 +60,8 @@ def reason_for_wait(history: History, profile: RequestProfile, background: Backg
     That is None if it has not waited, has polled for a lock, or has waited at a server where the first may hold one.
     """
     hold = history.hold
+    if hold is not None and hold.blocked is not None:
+        return _REASONS_AFTER_BLOCK[hold.blocked]
     if hold is None or hold.second_copy is not SecondCopy.WAITING:
         return None
     if history.trial.locked_table is not None:

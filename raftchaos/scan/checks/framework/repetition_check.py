@@ -9,7 +9,7 @@ from raftchaos.proxy.results.calls import Call, CallProtocol, ValueKind, WriteOp
 from raftchaos.scan.checks.framework.check import Check, Evidence, Judgment, Weakness
 from raftchaos.scan.history.classifier import Classifier
 from raftchaos.scan.history.later_work import LaterWork
-from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.requests import Blocked, History
 from raftchaos.scan.history.row_effects import rows_show
 from raftchaos.scan.history.sequences import CounterKind, numbers_in, updates_before_inserts
 from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, certain
@@ -84,6 +84,10 @@ class Anomalies(Evidence, frozen=True, kw_only=True, tag="anomalies"):
     """Whether both copies of a race have met a precondition that only one may meet."""
     locked_table: Text | None = None
     """The table for which both copies of a race have waited, within a trigger or a procedure."""
+    is_simultaneous: bool = False
+    """Whether the requests of a race were sent at once, because a held call had blocked the second."""
+    is_in_event_loop: bool = False
+    """Whether they have then met within the service's only event loop, which runs SQLite itself."""
     pair: tuple[Text, Text] | None = None
     """The names of a pair's held request and of its other request, or None for a race of copies."""
     database: Text | None = None
@@ -254,6 +258,7 @@ def evidence_of(
 ) -> Anomalies:
     """Return the evidence of some anomalies of a trial."""
     orders = comparison.baseline.all_orders(comparison.run)
+    hold = comparison.history.hold
     return Anomalies(
         anomalies=tuple(anomalies),
         outcomes=tuple(comparison.run.outcomes),
@@ -261,6 +266,8 @@ def evidence_of(
         fault_type=next((fault.type for fault in comparison.history.trial.faults), None),
         watched_seconds=watched_seconds,
         locked_table=comparison.history.trial.locked_table,
+        is_simultaneous=comparison.history.is_simultaneous,
+        is_in_event_loop=hold is not None and hold.blocked is Blocked.EVENT_LOOP,
     )
 
 

@@ -19,7 +19,7 @@ from raftchaos.capture.messages import SqliteEvent, SqliteStep
 from raftchaos.common import limits
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.proxy.results.calls import Call, CallKind, CallOutcome
-from raftchaos.scan.databases.reader import LockFailed
+from raftchaos.scan.databases.reader import LockFailed, Writer
 from raftchaos.scan.databases.sqlite.faults import Method, ReactionToBusy, TransactionFault
 from raftchaos.scan.databases.sqlite.reading import SqliteReader, Tables
 from raftchaos.scan.databases.sqlite.writers import WritingThreads
@@ -81,6 +81,7 @@ class SqliteDatabase:
         self._writing_process: int | None = None
         self._writers = WritingThreads(is_background)
         self._latest_writes: dict[str, Call] = {}
+        self._latest_writers: dict[str, Writer] = {}
         self._reactions: dict[Hashable, ReactionToBusy] = {}
         """The known reaction of each transaction to "busy", by `TransactionFault.transaction`."""
 
@@ -128,6 +129,10 @@ class SqliteDatabase:
         async with self._turn:
             await self._read_between_transactions()
             return self.tables or {}
+
+    def writer_of(self, write: str) -> Writer | None:
+        """Return the thread that has last made the write with some name, or None if none is known."""
+        return self._latest_writers.get(write)
 
     def lock(self, tables: Collection[str], seconds: float) -> NoReturn:
         """Raise `LockFailed`. No race is possible within a trigger, since SQLite has only one writer at a time."""
@@ -296,6 +301,8 @@ class SqliteDatabase:
         writes = [replace(write, proxy=self.name, started_at=event.at, ended_at=event.at) for write in writes]
         if len(self._latest_writes) < _MAX_REMEMBERED:
             self._latest_writes.update((write.name, write) for write in writes)
+            if thread is not None:
+                self._latest_writers.update((write.name, Writer(event.process, thread)) for write in writes)
 
         names = {write.name for write in writes}
         self._note_transaction(thread, names)

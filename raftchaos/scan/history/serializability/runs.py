@@ -42,8 +42,9 @@ class Run:
         self.calls = with_repeated_updates([call for call in history.calls if call.id in own_ids], history)
         """The calls that background traffic does not explain."""
 
-        own_calls = {call.id: call for call in self.calls}
-        trace = tuple(own_calls.get(call.id, call) for call in history.trace)
+        replaced_ids = {call.id for call in self.calls}
+        other_calls = [call for call in history.trace if call.id not in replaced_ids]
+        trace = tuple(sorted([*self.calls, *other_calls], key=lambda call: call.id))
         transactions = Effects.of(replace(history, calls=tuple(self.calls), trace=trace))
         self.effect = _effect_of(transactions.committed)
         self.has_lost_transaction = bool(transactions.failed)

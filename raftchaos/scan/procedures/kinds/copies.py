@@ -24,6 +24,8 @@ from raftchaos.scan.procedures.repetition import (
     RetryRun,
     SerialRun,
     TableRaceRun,
+    note_if_blocked,
+    run_type_of,
 )
 from raftchaos.scan.procedures.request import Repeatable
 from raftchaos.scan.procedures.service import ScannedService
@@ -88,7 +90,7 @@ class _SendingCopies(Procedure):
         assert isinstance(request, Repeatable), "only HTTP requests get these trials"
         copies = await request.identical_copies(self._tracer.expected_work.expect)
         await self._tracer.wait_for_later_work()
-        run_type = self.run_type if trial.faults else SerialRun
+        run_type = run_type_of(trial, self.run_type, self._service)
         history = await run_type(trial, (copies, copies), self._service).run(grace_seconds)
         if len(history.affected_calls) > 1:  # The service's own retries may have opened a circuit breaker.
             self._health.note_faults(replace(trial, impact=Impact.LASTING_FAILURE))
@@ -141,16 +143,20 @@ def may_have_stopped_work(history: History, profile: RequestProfile) -> bool:
 
 
 class Race(_SendingCopies):
-    """Sends a second copy of the request while a call of the first one is held."""
+    """Sends a second copy of the request while a call of the first is held, or both at once if that blocks it."""
 
     name = ProcedureName.RACE
-    run_type = RaceRun
+    run_type: ClassVar[type[Repetition]] = RaceRun
     stops_after_finding = False
 
     def reason_to_skip(self, trial: Trial) -> Exemption | None:
-        if trial.request in self._results.sequential_requests:
+        if trial.request in self._results.sequential_requests and trial.key not in self._results.blocked_races:
             return Gap.ONE_AT_A_TIME
         return super().reason_to_skip(trial)
+
+    async def note_run(self, history: History) -> bool:
+        counts = await super().note_run(history)
+        return counts and not await note_if_blocked(history, self._service)
 
 
 class TableRace(Race):

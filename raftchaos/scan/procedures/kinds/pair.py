@@ -15,7 +15,7 @@ from raftchaos.scan.planning.observations import SerialPair
 from raftchaos.scan.procedures.events import Discarded
 from raftchaos.scan.procedures.in_flight import set_up_pair, wait_for_rate_limit
 from raftchaos.scan.procedures.procedure import Procedure
-from raftchaos.scan.procedures.repetition import RaceRun, SerialRun
+from raftchaos.scan.procedures.repetition import RaceRun, note_if_blocked, run_type_of
 from raftchaos.scan.procedures.service import ScannedService
 
 _SERIAL_RUNS_FOR_WEAKNESS: Final = MIN_SERIAL_RUNS + 1
@@ -27,7 +27,7 @@ _RARE_CALL: Final = NotApplicable("rare_call", "only the first serial run of the
 
 
 class PairRace(Procedure):
-    """Sends the other request of the trial's pair while a call of the first one is held."""
+    """Sends the other request of the trial's pair while a call of the first is held, or both at once."""
 
     name = ProcedureName.PAIR
 
@@ -82,7 +82,7 @@ class PairRace(Procedure):
         if requests is None:
             return History(trial, Outcome(OutcomeKind.NOT_REACHED), seconds=0.0, took_effect=not trial.faults)
         first, second = requests if trial.request == pair.earlier else reversed(requests)
-        run_type = RaceRun if trial.faults else SerialRun
+        run_type = run_type_of(trial, RaceRun, self._service)
         while True:
             history = await run_type(trial, (first, second), self._service).run(grace_seconds=0.0)
             # The same two requests serve again, since the steps before them might use up the rate limit each time.
@@ -128,7 +128,7 @@ class PairRace(Procedure):
             if not _has_failed(history) and trial.key in self._failed_serial_runs:
                 # The check can now see that the error has not recurred.
                 await self._service.listener.report(Discarded(self._failed_serial_runs.pop(trial.key)))
-        return True
+        return not await note_if_blocked(history, self._service)
 
 
 def _pair_of(trial: Trial) -> Pair:

@@ -19,6 +19,7 @@ from raftchaos.capture.addresses import split_address
 from raftchaos.common import limits
 from raftchaos.common.network.address import format_address
 from raftchaos.probes.http.response import HttpResponse, decode_response
+from raftchaos.probes.http.send_gate import pass_gate
 
 log = logging.getLogger(__name__)
 
@@ -113,6 +114,7 @@ async def send_request(request: RelayedRequest) -> RelayedResponse:
         headers.append((b"Host", request.address.encode()))
     reader, writer = await asyncio.open_connection(*split_address(request.address))
     try:
+        await pass_gate()
         channel = _Channel(h11.CLIENT, reader, writer)
         head = h11.Request(method=request.head.method, target=request.head.target, headers=headers)
         with contextlib.suppress(ConnectionError):  # A server may refuse a request before it has read the body.

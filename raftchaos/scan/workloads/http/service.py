@@ -56,6 +56,9 @@ class RestartableService:
     async def kill(self) -> None:
         await self._command.kill()
 
+    def frozen(self) -> contextlib.AbstractAsyncContextManager[None]:
+        return self._command.frozen()
+
     async def is_listening(self) -> bool:
         return await self._command.is_listening(self._origins)
 

@@ -19,6 +19,8 @@ Only Python has these:
 | `/indexed` | an insert into the table `search`, which a test must add | none |
 | `/orders` | two in a row | a retry stores the order twice |
 | `/visits` | one that changes a row only at times, and then `/unguarded` | a lost update |
+
+`event_loop.mjs` uses the same database. Only its paths below `/weak` race across an `await`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The accepted work check, on a service whose slow heartbeat resembles the end of its work."""
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator
 from signal import Signals
 
@@ -72,6 +73,10 @@ class ExportService:
 
     async def count_programs(self) -> int:
         return 1
+
+    def frozen(self) -> contextlib.AbstractAsyncContextManager[None]:
+        """Suspend nothing. In virtual time, requests that are sent at once also arrive at once."""
+        return contextlib.nullcontext()
 
     def prepare_signal(self) -> None:
         """Do nothing, because there are no processes to find."""

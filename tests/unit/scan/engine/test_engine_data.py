@@ -183,6 +183,39 @@ async def test_steps_with_one_route_share_a_finding_only_for_the_same_write(shop
     assert requests == [["POST /save"], ["POST /save (2)", "POST /save (3)"]]
 
 
+@pytest.mark.parametrize(
+    ("flow", "fingerprint"),
+    [
+        ("join", "race_condition:POST /join:duplicate members"),
+        pytest.param(
+            "open_ticket approve pay_fee",
+            "race_condition:POST /approve beside POST /pay_fee:tickets",
+            marks=pytest.mark.simulation,
+        ),
+    ],
+)
+async def test_requests_are_sent_at_once_if_a_held_call_blocks_the_process(
+    shop: SimulatedShop, flow: str, fingerprint: str
+) -> None:
+    shop.service.has_blocking_driver = True
+
+    findings = {finding.fingerprint: finding for finding in (await shop.scan(flow, ["race_condition"])).findings}
+
+    assert "arrived at once" in findings[fingerprint].description.text
+    assert shop.damaged_names(flow)
+    assert (await shop.scan(flow, replay=findings[fingerprint])).findings
+
+
+async def test_requests_that_are_sent_at_once_to_a_database_server_neither_fail_nor_pass(shop: SimulatedShop) -> None:
+    shop.service.has_blocking_driver = True
+    await shop.repair()
+
+    result = await shop.scan("join", ["race_condition"])
+
+    assert not result.findings
+    assert {case.reason for case in result.not_tested} == {Gap.ONE_AT_A_TIME}
+
+
 async def test_a_service_with_one_thread_is_not_tested_for_races(shop: SimulatedShop) -> None:
     shop.service.has_one_thread = True
 

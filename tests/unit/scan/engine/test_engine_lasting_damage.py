@@ -1,6 +1,7 @@
 """Background work must return to normal after any trial, whichever checks the user has selected."""
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Sequence
 from signal import Signals
 
@@ -123,6 +124,10 @@ class BusyService:
 
     async def count_programs(self) -> int:
         return 2 if self.is_worker_a_program and self._has_worker and not self.has_stopped_worker else 1
+
+    def frozen(self) -> contextlib.AbstractAsyncContextManager[None]:
+        """Suspend nothing. In virtual time, requests that are sent at once also arrive at once."""
+        return contextlib.nullcontext()
 
     def prepare_signal(self) -> None:
         """Do nothing, because there are no processes to find."""
