@@ -9,8 +9,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.analytics.objective_file import read_model, read_objectives
-from raftchaos.analytics.resources.catalog import DiscoveryFile
+from raftchaos.analytics.resources.catalog import DiscoveryFile, select_entries
 from raftchaos.analytics.results.resources import Discovery, ResourceOutcome
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.client.api_client import Client
@@ -85,7 +87,10 @@ class DiscoveryReconciler:
         return read_model(DiscoveryFile, read_text(self._file), str(self._file)) if self._file.exists() else None
 
     async def _discover(self, settings: DiscoveryFile) -> list[Objective]:
-        discovery = await self._client.discover_resources(settings.source("up"), settings.catalog, DISCOVERY_GROUP)
+        # The file is the whole truth. Without a limit in the catalog, an objective would keep the one that it has.
+        defaults = {entry.name: entry.default_limit for entry in select_entries(settings.catalog)}
+        catalog = replace(settings.catalog, limits=defaults | settings.catalog.limits)
+        discovery = await self._client.discover_resources(settings.source("up"), catalog, DISCOVERY_GROUP)
         self._log_caveats(discovery)
         return discovery.objectives()
 

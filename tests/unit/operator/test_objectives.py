@@ -35,7 +35,7 @@ async def test_the_cluster_follows_a_valid_file_and_keeps_other_objectives(
     assert await reconcile() == ["manual"]
 
 
-async def test_a_discovery_is_repeated_and_keeps_a_changed_limit(
+async def test_a_discovery_is_repeated_and_has_the_limits_of_its_file(
     served: ServedPeers, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     file = tmp_path / "discover.yaml"
@@ -56,10 +56,13 @@ async def test_a_discovery_is_repeated_and_keeps_a_changed_limit(
     await served.client.remove_objective("volumes")
     assert "volumes" not in await reconcile()
     clock.now += DISCOVERY_INTERVAL_SECONDS
-    assert await reconcile() == {**first, "disks": 0.5}
+    assert await reconcile() == first
+
+    file.write_text("{prometheus: 'http://127.0.0.1:1'}")
+    assert await reconcile() == {**first, "volumes": 0.9}
 
     file.write_text("{prometheus: 'http://127.0.0.1:1', catalog: {limits: {volumes: 80}}}")
-    assert await reconcile() == {**first, "disks": 0.5}
+    assert await reconcile() == {**first, "volumes": 0.9}
     assert "cannot be discovered" in caplog.text
     file.unlink()
     assert await reconcile() == {"inodes": 5}
