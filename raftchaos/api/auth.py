@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 from aiohttp import web
 
 from raftchaos.api.interface import PeerServices
+from raftchaos.api.token_replacement import TokenReplacement
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.counters.rolling_counter import PerMinuteCounter
@@ -121,6 +122,7 @@ class Guard:
         self._clock = clock
         self._failures = failures
         self._policy = policy
+        self._token_replacement = TokenReplacement(services)
         self._hosts = policy.hosts | {services.name}
         self._networks = [ipaddress.ip_network(text, strict=False) for text in policy.metrics_allow]
 
@@ -145,6 +147,8 @@ class Guard:
                 self._check_role(request, caller, role)
             context_token = CALLER.set(caller)
             try:
+                if caller is not None and caller.token:
+                    self._token_replacement.note_use(caller.token)
                 skips_queue = role is Role.OPEN if caller is None else _skips_fair_queue(request, caller)
                 if skips_queue:
                     return await handler(request)

@@ -112,8 +112,8 @@ class AccessServices(Protocol):
         """The CAs of `--tls-ca` as PEM, by fingerprint. There are none if the cluster has its own CA, or no TLS."""
         ...
 
-    async def create_token(self, name: str, role: str, seconds: float) -> IssuedToken:
-        """Issue an API token.
+    async def create_token(self, name: str, role: str, seconds: float, replaces: str | None = None) -> IssuedToken:
+        """Issue an API token. Its first use revokes the token with the ID `replaces`.
 
         Raises:
             Conflict: If the name is taken.

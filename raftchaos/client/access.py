@@ -40,12 +40,15 @@ class AccessCalls(ClientBase):
         """Return all API tokens and join tokens, without their secrets."""
         return await self._get("/tokens", Tokens, fresh=True)
 
-    async def create_token(self, name: str, role: Role, ttl_seconds: float | None = None) -> IssuedToken:
+    async def create_token(
+        self, name: str, role: Role, ttl_seconds: float | None = None, *, replaces: str | None = None
+    ) -> IssuedToken:
         """Create an API token with a lifetime of `ttl_seconds`. Raise Conflict if the name is in use.
 
-        The result contains the token's secret, which cannot be retrieved later.
+        The result contains the token's secret, which cannot be retrieved later. The token with the ID `replaces`
+        stays valid until the new one is first used.
         """
-        return await self._post("/tokens", IssuedToken, TokenBody(name, role, ttl_seconds))
+        return await self._post("/tokens", IssuedToken, TokenBody(name, role, ttl_seconds, replaces))
 
     async def create_certificate(
         self, name: str, role: Role, csr: str, ttl_seconds: float | None = None

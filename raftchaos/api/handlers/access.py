@@ -85,7 +85,7 @@ async def create_token(context: Context, request: web.Request) -> web.StreamResp
     """Create an API token. Its secret is returned only in this response."""
     body = await parse_body(request, TokenBody)
     creation = context.services.access.create_token(
-        body.name, body.role, body.ttl_seconds or _DEFAULT_TOKEN_LIFETIME_SECONDS
+        body.name, body.role, body.ttl_seconds or _DEFAULT_TOKEN_LIFETIME_SECONDS, body.replaces
     )
     return json_response(replace(await await_write(context, creation), **context.envelope_after_write), status=201)
 

@@ -57,6 +57,8 @@ class TokenBody(ApiRequestBody, frozen=True):
     role: _Role
     ttl_seconds: _LifetimeSeconds = None
     """The lifetime of the token, or null for the default."""
+    replaces: Name | None = None
+    """The ID of a token that is revoked when the new one is first used."""
 
 
 class CertificateBody(ApiRequestBody, frozen=True):

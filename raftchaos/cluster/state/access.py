@@ -21,6 +21,8 @@ class ApiToken(Record, frozen=True):
     created_ms: Count
     expires_ms: Count
     created_by: str
+    replaces: str | None = None
+    """The ID of the token that is revoked when this one is first used."""
 
 
 class JoinToken(Record, frozen=True):
@@ -81,3 +83,12 @@ class Access(Record, frozen=True):
 
     A certificate that was issued for one of these IDs is rejected, even if it has not expired.
     """
+
+    def predecessors(self, token_id: str) -> list[str]:
+        """Return the IDs of the unrevoked tokens that a token replaces, directly or through others, newest first."""
+        found: list[str] = []
+        token = self.tokens.get(token_id)
+        while token is not None and token.replaces in self.tokens and token.replaces not in found:
+            token = self.tokens[token.replaces]
+            found.append(token.id)
+        return found

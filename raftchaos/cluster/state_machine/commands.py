@@ -638,6 +638,8 @@ class CreateToken(Command, frozen=True):
     role: str
     digest: bytes
     seconds: Finite
+    replaces: str | None = None
+    """The ID of the token that is revoked when this one is first used."""
 
 
 class CreateJoinToken(Command, frozen=True):

@@ -48,11 +48,11 @@ class AccessManager:
         certificates = load_certificates(self.identity.contexts.authorities, "--tls-ca")
         return {fingerprint_of(certificate): certificate_to_pem(certificate).decode() for certificate in certificates}
 
-    async def create_token(self, name: str, role: str, seconds: float) -> IssuedToken:
+    async def create_token(self, name: str, role: str, seconds: float, replaces: str | None = None) -> IssuedToken:
         """Create an API token that is valid for `seconds`."""
         token = new_api_token()
         fingerprint = self._require_identity().fingerprint
-        outcome = await self.peer.write(CreateToken(token.id, name, role, token.digest, seconds))
+        outcome = await self.peer.write(CreateToken(token.id, name, role, token.digest, seconds, replaces))
         return IssuedToken(token.id, f"{token.text}@{fingerprint}", outcome.result["expires"])
 
     async def create_certificate(self, name: str, role: str, seconds: float, request: str) -> tuple[str, str]:

@@ -493,9 +493,9 @@ class FakeAccess:
         self._peer = peer
         self.external_authorities: dict[str, str] = {}
 
-    async def create_token(self, name: str, role: str, seconds: float) -> IssuedToken:
+    async def create_token(self, name: str, role: str, seconds: float, replaces: str | None = None) -> IssuedToken:
         token = new_api_token()
-        outcome = self._peer.write(commands.CreateToken(token.id, name, role, token.digest, seconds))
+        outcome = self._peer.write(commands.CreateToken(token.id, name, role, token.digest, seconds, replaces))
         return IssuedToken(token.id, token.text, outcome.result["expires"])
 
     async def create_certificate(self, name: str, role: str, seconds: float, request: str) -> tuple[str, str]:

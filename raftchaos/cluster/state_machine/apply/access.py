@@ -49,6 +49,8 @@ def create_token(transaction: Transaction, command: commands.CreateToken) -> Com
         return results.refuse(
             results.CONFLICT, f"there is already a token named {command.name}", hint=_name_taken_hint(command.name)
         )
+    if command.replaces is not None and command.replaces not in tokens:
+        return results.refuse(results.NOT_FOUND, f"there is no token {results.quoted(command.replaces)} to replace")
     if len(valid_tokens) >= limits.MAX_API_TOKENS:
         return results.refuse(results.REFUSED, f"there are already {len(valid_tokens)} tokens, which is the maximum")
     _evict_expired_tokens(tokens, limits.MAX_API_TOKENS)
@@ -61,6 +63,7 @@ def create_token(transaction: Transaction, command: commands.CreateToken) -> Com
         created_ms=now_ms,
         expires_ms=expires_ms,
         created_by=_caller_name(transaction),
+        replaces=command.replaces,
     )
     transaction.access = replace(transaction.access, tokens=tokens)
     event_data = {"id": command.id, "name": command.name, "role": command.role, "expiresMs": expires_ms}
