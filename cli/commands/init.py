@@ -12,10 +12,32 @@ from typing import Any, Final, NamedTuple
 import click
 
 from raftchaos.capture.compose.options import ComposeOptions, has_compose_file
-from raftchaos.cli.compose_options import parse_compose_options, with_compose_options
+from raftchaos.cli.compose_options import with_compose_options
+from raftchaos.cli.init.earlier_options import (
+    APPLICATION_RULES,
+    RULES,
+    SCAN_RULES,
+    SCANNED_SERVICE,
+    SERVICE_RULES,
+    read_earlier_application,
+    read_earlier_options,
+    save_options,
+)
 from raftchaos.cli.init.files import has_terminal, print_notes, report_files
 from raftchaos.cli.options import Milliseconds, client_options
-from raftchaos.cli.scan.config import DEFAULT_CONFIG
+from raftchaos.cli.remembered_options import (
+    Options,
+    Recalled,
+    RememberingCommand,
+    check_trusted,
+    option_name,
+    print_ended_consents,
+    print_kept,
+    recall,
+    select,
+    typed_options,
+)
+from raftchaos.cli.scan.config import COMMAND_KEY, DEFAULT_CONFIG
 from raftchaos.cli.scan.run import allow_host_option, allow_traffic_option, start_timeout_option, timeout_option
 from raftchaos.cli.views.output import escape, print_note, sanitize, show
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, UsageError
@@ -31,26 +53,33 @@ lazy from raftchaos.cli.init.all_services import init_all
 lazy from raftchaos.cli.init.application import (
     ApplicationOptions,
     draft_notes,
+    health_criteria,
     login_advice,
     print_trials,
     read_application_input,
     read_init_password,
 )
-lazy from raftchaos.cli.init.flows import FlowOptions, dependencies_of, draft_from_reads, fixed_reads, names_flows
+lazy from raftchaos.cli.init.flows import (
+    check_flow_options,
+    dependencies_of,
+    draft_from_reads,
+    fixed_reads,
+    names_flows,
+)
 lazy from raftchaos.cli.init.prompts import prompt_command, prompt_compose_service, prompt_login, prompt_page
 lazy from raftchaos.cli.init.scan import (
     ScanOptions,
     called_dependencies,
     config_text,
     exec_command,
-    merged_settings,
+    read_saved_settings,
+    read_scan_options,
     run_saved_scan,
     saved_scan_arguments,
     scan_arguments,
     service_running,
 )
-lazy from raftchaos.cli.init.service import init_service
-lazy from raftchaos.cli.init.service_options import parse_service_options
+lazy from raftchaos.cli.init.service import describes_application, init_service
 lazy from raftchaos.cli.scan.files import keep_details, write_merged
 lazy from raftchaos.cli.views.scan import scan_parts
 lazy from raftchaos.cli.views.scan_findings import FindingsView
@@ -68,7 +97,6 @@ lazy from raftchaos.onboarding.credentials import write_secrets
 lazy from raftchaos.onboarding.experiments import (
     APPLICATION_FILE_NAME,
     HealthCriteria,
-    parse_status,
     starter_experiment,
 )
 lazy from raftchaos.onboarding.project_files import check_overwrite, project_files, write_files
@@ -78,51 +106,17 @@ lazy from raftchaos.probes.spec.resolved import ResolvedProbe
 lazy from raftchaos.scan.inputs.declared_requests import application_requests, with_unique_names
 lazy from raftchaos.scan.results.scan_result import ReportWithResult
 lazy from raftchaos.suites.planning.experiment_files import check_application_owner
-lazy from raftchaos.suites.planning.planner import ServiceOptions
 
 _CONFIG_FILE_NAME: Final = "peer.yaml"
 _MAX_OUTAGE_SECONDS: Final = 3600
-_SERVICE_PARAMETERS: Final = (
-    "objectives",
-    "optional",
-    "http",
-    "consents",
-    "restart_commands",
-    "host_names",
-    "audits",
-    "seconds",
-    "outage_seconds",
-    "peers",
+_SERVICE_OPTIONS: Final = (*SERVICE_RULES, "peer")
+"""The options that apply only with --service or --all."""
+_ONE_SERVICE_OPTIONS: Final = (
+    *(APPLICATION_RULES.keys() - {"url"}),
+    *("service", "restart-command", "dns-name", "steady-state", "http", "password-stdin"),
 )
-"""The parameters that apply only with --service."""
-_ONE_SERVICE_PARAMETERS: Final = (
-    "restart_commands",
-    "host_names",
-    "service_name",
-    "objectives",
-    "http",
-    "headers",
-    "login_url",
-    "user",
-    "password_stdin",
-    "max_latency_ms",
-    "status",
-)
-"""The parameters that do not apply to --all."""
-_SCAN_PARAMETERS: Final = (
-    "flows",
-    "openapi",
-    "allow_writes",
-    "included",
-    "excluded",
-    "compose",
-    "compose_options",
-    "docker_host",
-    "hosts",
-    "allowed_traffic",
-    "timeout",
-    "start_timeout",
-)
+"""The options that do not apply to --all."""
+_SCAN_OPTIONS: Final = (*SCAN_RULES, "docker-host")
 _PEER_HEADER: Final = """\
 # This peer runs your scans and experiments. `raftchaos scan`, `exec` and `run` start it in the background if necessary.
 # To run it in a terminal of its own: raftchaos peer --config {file}
@@ -150,6 +144,14 @@ class _Subject(NamedTuple):
     """Whether the scan sends the application's requests, which is needless if they were taken from its flows."""
 
 
+class _Application(NamedTuple):
+    """The options that describe the requests of a scanned service."""
+
+    recalled: Recalled
+    is_changed: bool
+    """Whether the command line gives or removes one of them."""
+
+
 class _Project(NamedTuple):
     """The files that `init` has written."""
 
@@ -159,7 +161,7 @@ class _Project(NamedTuple):
     experiment_files: Sequence[Path]
 
 
-class _CommandWithProgram(click.Command):
+class _CommandWithProgram(RememberingCommand):
     """A command that takes the words after `--` as a program. click would assign the first of them to DIR."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -172,7 +174,7 @@ class _CommandWithProgram(click.Command):
         return [*super().collect_usage_pieces(ctx), "[-- COMMAND [ARGUMENTS]...]"]
 
 
-@click.command("init", cls=_CommandWithProgram)
+@click.command("init", cls=_CommandWithProgram, rules=RULES)
 @click.argument("folder", metavar="[DIR]", default="chaos", type=click.Path(file_okay=False, path_type=Path))
 @click.option(
     "--url",
@@ -282,7 +284,7 @@ class _CommandWithProgram(click.Command):
     "--force",
     is_flag=True,
     help="Replace the files of an earlier `init` that you have not edited. The others get their new version beside "
-    "them. The application stays unless you describe it again.",
+    "them.",
 )
 @with_compose_options
 @allow_host_option
@@ -292,36 +294,15 @@ class _CommandWithProgram(click.Command):
 @client_options
 def command(
     folder: Path,
-    flows: tuple[str, ...],
-    openapi: str | None,
-    allow_writes: bool,
-    included: tuple[str, ...],
-    excluded: tuple[str, ...],
     service_name: str | None,
     all_services: bool,
-    objectives: tuple[str, ...],
-    optional: tuple[str, ...],
-    http: tuple[str, ...],
-    consents: tuple[str, ...],
-    restart_commands: tuple[tuple[str, str], ...],
-    host_names: tuple[tuple[str, str], ...],
-    audits: tuple[tuple[str, str], ...],
-    seconds: int,
-    outage_seconds: int | None,
-    max_latency_ms: float | None,
-    status: str | None,
     force: bool,
     program: tuple[str, ...],
-    compose: str | None,
-    compose_options: str,
+    password_stdin: bool,
     docker_host: str,
-    hosts: tuple[str, ...],
-    allowed_traffic: tuple[str, ...],
-    timeout: float,
-    start_timeout: float | None,
     peers: str,
     output: str,
-    **application_options: Any,
+    **_: Any,
 ) -> int:
     """Write the first experiments for your service to DIR (default: chaos).
 
@@ -330,10 +311,13 @@ def command(
     and objectives are optional. `init` itself then injects nothing.
 
     With --all, it does so for every service and link that is new, and writes DIR/suite.yaml. The values of --url,
-    --optional and --audit then begin with SERVICE=, and are kept for later runs.
+    --optional and --audit then begin with SERVICE=.
 
     With --compose, or the COMMAND that starts the service, `init` scans it, and saves one experiment per dependency.
     `raftchaos scan` then repeats the scan. In a terminal, `init` asks for what the options do not say.
+
+    Settings of earlier runs still apply, until you name them in --forget. The options that begin with --allow are
+    consents, and apply only once.
 
     The requests and the login go to DIR/application.yaml. Passwords, tokens and cookies go to the peer's secrets.
     The credentials for --openapi are not stored: each scan takes them from the environment or a prompt.
@@ -352,99 +336,82 @@ def command(
       raftchaos init --compose shop --url http://127.0.0.1:8080/cart --url 'POST /orders {"item": 7}'
       raftchaos init --url http://127.0.0.1:8080/cart --login /login --user alice -- uvicorn shop:app
     """
-    options = ApplicationOptions(**application_options)
-    criteria = HealthCriteria(
-        parse_status(status) if status else None, None if max_latency_ms is None else round(max_latency_ms)
-    )
-    if service_name is not None or all_services:
+    typed = typed_options()
+    if service_name is None and not all_services:
+        _reject_options(_SERVICE_OPTIONS, "applies only with --service NAME")
         if program:
-            raise UsageError("--service and --all test what is already running", hint="leave out the command")
-        _reject_options(_SCAN_PARAMETERS, "applies only to a scan, and --service and --all run none")
-        service_options = ServiceOptions(
-            objectives=objectives,
-            optional=optional,
-            http=http,
-            consents=frozenset(map(Consent, consents)),
-            outage_seconds=outage_seconds,
-            restart_commands=restart_commands,
-            host_names=host_names,
-        )
-        if all_services:
-            _reject_options(
-                _ONE_SERVICE_PARAMETERS, "applies only to one service, as in `init DIR/NAME --service NAME`"
-            )
-            by_service = parse_service_options(options.urls, optional, audits)
-            init_all(
-                folder, service_options, by_service, watch_seconds=seconds, peers=peers, output=output, force=force
-            )
-        else:
-            init_service(
-                folder,
-                service_name or "",
-                service_options,
-                options,
-                criteria,
-                audit=audits[-1] if audits else None,
-                watch_seconds=seconds,
-                peers=peers,
-                output=output,
-                force=force,
-            )
-        return 0
-    _reject_options(_SERVICE_PARAMETERS, "applies only with --service NAME")
-    flow_options = FlowOptions(
-        flows=flows,
-        openapi=openapi,
-        user=None if openapi is None else options.user,
-        allow_writes=allow_writes,
-        included=included,
-        excluded=excluded,
-    )
-    flow_options.validate()
-    if openapi is not None and options.login_url:
-        raise UsageError("--login does not apply to --openapi, whose document describes the login", hint="leave it out")
-    if not (program or compose) and has_compose_file():
+            typed[COMMAND_KEY] = program
+        scan, application = _recall_scan(folder, typed, force=force)
+        scan_options = ScanOptions.of(scan.options, docker_host)
+        if not scan_options.starts_service and select(typed, ["allow-host", "start-timeout"]):
+            raise UsageError("--allow-host and --start-timeout apply only to a command", hint="put it after `--`")
+        return _init_with_scan(folder, application, scan, scan_options, password_stdin, output, force=force)
+    if program:
+        raise UsageError("--service and --all test what is already running", hint="leave out the command")
+    _reject_options(_SCAN_OPTIONS, "applies only to a scan, and --service and --all run none")
+    if all_services:
+        _reject_options(_ONE_SERVICE_OPTIONS, "applies only to one service, as in `init DIR/NAME --service NAME`")
+        init_all(folder, typed, peers=peers, output=output, force=force)
+    else:
+        name = str(service_name)
+        init_service(folder, name, typed, password_stdin=password_stdin, peers=peers, output=output, force=force)
+    return 0
+
+
+def _recall_scan(folder: Path, typed: Options, *, force: bool) -> tuple[Recalled, _Application]:
+    """Return the options of the scan and of the application. Ask how the service starts, if they do not say."""
+    scan_file = folder / DEFAULT_CONFIG.name
+    earlier_scan = read_scan_options(scan_file)
+    typed_scan = select(typed, SCAN_RULES)
+    typed_application = select(typed, APPLICATION_RULES)
+    scan = recall(earlier_scan, typed_scan)
+    is_user_of_document = "openapi" in typed or ("openapi" in scan.options and not select(typed, ["url", "login"]))
+    if "user" in typed and is_user_of_document:
+        typed_scan["user"] = typed_application.pop("user")
+        scan = recall(earlier_scan, typed_scan)
+    check_flow_options(typed, scan.options)
+    check_trusted(scan_file, {COMMAND_KEY, "compose-options", "flow"}.intersection(scan.kept))
+    uses_application = "application" in read_saved_settings(scan_file)
+    earlier_application = read_earlier_options(folder, SCANNED_SERVICE, uses_application=uses_application)
+    application = recall(earlier_application, typed_application)
+    print_kept([*application.kept, *scan.kept])
+    if not select(scan.options, [COMMAND_KEY, "compose"]) and has_compose_file():
         check_overwrite([folder / _CONFIG_FILE_NAME], force)
-        compose = _choose_compose_service()
-    if not (program or compose or options.urls) and has_terminal():
+        if compose := _choose_compose_service():
+            scan.options["compose"] = compose
+    if not (select(scan.options, [COMMAND_KEY, "compose"]) or "url" in typed) and has_terminal():
         check_overwrite([folder / _CONFIG_FILE_NAME], force)
-        program = prompt_command()
-    service = parse_compose_options(compose, compose_options, docker_host, program)
-    scan_options = ScanOptions(
-        program=program,
-        hosts=hosts,
-        timeout=timeout,
-        start_timeout=start_timeout,
-        compose=service,
-        allowed_traffic=allowed_traffic,
-        flow_options=flow_options,
-    )
-    if not scan_options.starts_service and (hosts or start_timeout is not None):
-        raise UsageError("--allow-host and --start-timeout apply only to a command", hint="put it after `--`")
-    return _init_with_scan(folder, options, criteria, scan_options, output, force=force)
+        if program := prompt_command():
+            scan.options[COMMAND_KEY] = program
+    return scan, _Application(application, is_changed=describes_application(typed_application))
 
 
 def _init_with_scan(
     folder: Path,
-    options: ApplicationOptions,
-    criteria: HealthCriteria,
+    application: _Application,
+    scan: Recalled,
     scan_options: ScanOptions,
+    password_stdin: bool,
     output: str,
     *,
     force: bool,
 ) -> int:
     """Save the settings, scan the service if raftchaos can start it, and write experiments. Return the exit code."""
-    flow_options = scan_options.flow_options
     scan_file = folder / DEFAULT_CONFIG.name
     password = None
-    if flow_options.user is not None:
+    if "user" in scan.options and "openapi" in scan.options:
         check_overwrite([folder / _CONFIG_FILE_NAME, scan_file], force)
         if scan_options.starts_service:
-            password = read_init_password(flow_options.user, from_stdin=options.password_stdin)
-        options = options._replace(user=None, password_stdin=False)
-    subject = _describe_subject(folder, options, criteria, scan_options, force=force)
+            password = read_init_password(scan.options["user"], from_stdin=password_stdin)
+        password_stdin = False
+    subject = _describe_subject(folder, application, password_stdin, scan_options, force=force)
     earlier_files = set(folder.glob("*"))
     peer, files = _save_settings(subject, scan_options)
+    if subject.draft is not None or (application.is_changed and not subject.application_text):
+        # The answers to prompts are not among the options, but can be read back from the application.
+        urls = {"url": subject.draft.document["spec"]["requests"]} if subject.draft else {}
+        save_options(folder, SCANNED_SERVICE, application.recalled.options | urls)
+    print_ended_consents(scan, "the scan now leaves out what needs")
     findings = FindingsView(lambda: scan_arguments(scan_file, scan_options))
     report = None
     dependencies = []
@@ -471,11 +438,11 @@ def _init_with_scan(
 
 
 def _reject_options(names: Sequence[str], reason: str) -> None:
-    """Raise `UsageError` if the user has typed the option of one of these parameters."""
+    """Raise `UsageError` if the user has typed one of these options."""
     context = click.get_current_context()
     for parameter in context.command.params:
         is_typed = context.get_parameter_source(parameter.name or "") is click.core.ParameterSource.COMMANDLINE
-        if is_typed and parameter.name in names:
+        if is_typed and option_name(parameter) in names:
             raise UsageError(f"{parameter.opts[0]} {reason}", hint=RunCommand("for examples", "raftchaos init --help"))
 
 
@@ -553,7 +520,7 @@ def _save_settings(subject: _Subject, scan_options: ScanOptions) -> tuple[Planne
     notes = []
     advice = None
     if subject.draft is not None and subject.service is not None:
-        if subject.criteria.status is None and scan_options.flow_options.openapi is None:
+        if subject.criteria.status is None and "openapi" not in scan_options.values:
             advice = login_advice(subject.draft)
         print_trials(subject.draft)
         notes += [*draft_notes(subject.draft), *_store_secrets(subject.draft, subject.service, secret_dir)]
@@ -571,17 +538,20 @@ def _save_settings(subject: _Subject, scan_options: ScanOptions) -> tuple[Planne
 
 def _describe_subject(
     folder: Path,
-    options: ApplicationOptions,
-    criteria: HealthCriteria,
+    application: _Application,
+    password_stdin: bool,
     scan_options: ScanOptions,
     *,
     force: bool,
 ) -> _Subject:
     """Find out what to test: from the options, from an existing application, and by prompting for the rest."""
     file = folder / APPLICATION_FILE_NAME
-    keeps_application = file.exists() and not any([*options, *criteria])
-    settings = merged_settings(folder / DEFAULT_CONFIG.name, scan_options)
-    has_flows = names_flows(settings)
+    keeps_application = file.exists() and not (application.is_changed or password_stdin)
+    criteria = health_criteria(application.recalled.options)
+    options = ApplicationOptions.of(application.recalled.options, password_stdin=password_stdin)
+    if keeps_application:
+        options = ApplicationOptions()
+    has_flows = names_flows(scan_options.values)
     has_only_flows = has_flows and scan_options.starts_service and not options.urls
     if has_only_flows and any(options):
         raise UsageError(
@@ -599,14 +569,21 @@ def _describe_subject(
     check_overwrite(replaced if keeps_application else [*replaced, file], force)
     if not keeps_application:
         check_application_owner(file, service=None)
-    scans_application = not has_only_flows or "application" in settings
+    scans_application = not has_only_flows or "application" in read_saved_settings(folder / DEFAULT_CONFIG.name)
     if has_only_flows and not keeps_application:
         return _Subject(None, criteria, file, has_flows=True, scans_application=False)
     if keeps_application:
         return _Subject(_kept_service(file), criteria, file, read_text(file), None, has_flows, scans_application)
-    given = read_application_input(options._replace(urls=options.urls or [prompt_page().url]))
+    options = options._replace(urls=options.urls or [prompt_page().url])
+    if spec := read_earlier_application(folder):
+        config_file = folder / _CONFIG_FILE_NAME
+        secret_dir = load_settings(config_file).secret_dir if config_file.exists() else None
+        options = options.with_stored_secrets(secret_dir, spec, keeps_user="user" in application.recalled.kept)
+    given = read_application_input(options)
     with service_running(given.requests[0].origin, scan_options):
-        draft = _draft_application(folder, given, criteria, may_prompt=is_interactive and "openapi" not in settings)
+        draft = _draft_application(
+            folder, given, criteria, may_prompt=is_interactive and "openapi" not in scan_options.values
+        )
     return _Subject(
         service=parse_service_location(given.requests[0].origin),
         criteria=criteria,
@@ -620,7 +597,7 @@ def _describe_subject(
 def _kept_service(file: Path) -> Service:
     """Return the service of an existing application, and tell the user that its file is kept."""
     service = parse_service_location(parse_application(file, read_text(file)).base_url)
-    print_note(sanitize(f"note: keeping {file}; to replace it, pass --url"))
+    print_note(sanitize(f"note: keeping {file}; to add a request, pass --url"))
     return service
 
 

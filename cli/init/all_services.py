@@ -6,22 +6,25 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from msgspec.structs import replace
-
+from raftchaos.cli.init.earlier_options import ALL_SERVICES, read_earlier_options, save_options
 from raftchaos.cli.init.estimate import estimate_folder, estimate_lines
 from raftchaos.cli.init.files import has_terminal, print_notes, report_files
 from raftchaos.cli.init.service import (
     accepted_experiments,
     ask_for_consents,
     audit_note,
+    consents_of,
     discover_services,
     discovery_notes,
     plan_notes,
     read_environments,
     restart_and_address_notes,
+    save_with_consents,
     store_secrets,
+    watch_seconds,
 )
-from raftchaos.cli.init.service_options import GivenOptions, OptionsByService, apply_options, audit_example
+from raftchaos.cli.init.service_options import GivenOptions, apply_options, audit_example, parse_service_options
+from raftchaos.cli.remembered_options import Options, Recalled, print_kept, recall, select
 from raftchaos.cli.views.output import escape, show, table
 from raftchaos.common.errors import NodeTooSlow, NotFound, Refused
 from raftchaos.common.system.files import read_text
@@ -44,7 +47,6 @@ from raftchaos.suites.planning.known_parts import (
     remember_parts,
 )
 from raftchaos.suites.planning.planner import ServiceOptions
-from raftchaos.suites.planning.saved_options import SavedOptions, save_options
 from raftchaos.suites.planning.service_experiments import PlannedExperiment
 from raftchaos.suites.planning.service_folders import project_folder, read_earlier_services, services_with_folders
 from raftchaos.suites.planning.service_plan import ServicePlan
@@ -65,16 +67,7 @@ _OMISSION_TEXTS: Final = {
 }
 
 
-def init_all(
-    folder: Path,
-    options: ServiceOptions,
-    by_service: OptionsByService,
-    *,
-    watch_seconds: int,
-    peers: str,
-    output: str,
-    force: bool,
-) -> None:
+def init_all(folder: Path, typed: Options, *, peers: str, output: str, force: bool) -> None:
     """Discover all services, and write the experiments of those services and links that are new.
 
     Raises:
@@ -82,14 +75,27 @@ def init_all(
         NodeTooSlow: A dry run had no result. Repeating the command keeps the services that were written until then.
         Conflict: Files would be replaced without `force`.
     """
-    service_map = discover_services(peers, watch_seconds, by_service.try_pages())
+    by_service = parse_service_options(typed.get("url", ()), typed.get("optional", ()), typed.get("audit", ()))
+    typed_for_all = select(typed, ["seconds", "outage-seconds"]) | {"optional": by_service.optional_for_all}
+    common = recall(read_earlier_options(folder, ALL_SERVICES), typed_for_all)
+    options = ServiceOptions(
+        optional=common.options["optional"],
+        consents=consents_of(typed),
+        outage_seconds=common.options.get("outage-seconds"),
+    )
+    service_map = discover_services(peers, watch_seconds(common.options), by_service.try_pages(folder))
     given = by_service.by_full_name(service_map, folder)
+    named_services = list(given)
     earlier = read_earlier_services(folder, [service.name for service in service_map.services], force=force)
+    recalled = {}
     for service in service_map.services:
         name = service.name
-        if name in given:
-            own_folder = project_folder(folder, name)
-            earlier[name] = apply_options(earlier[name], given[name], service_map, service, own_folder, force=force)
+        given.setdefault(name, GivenOptions()).outage_seconds = typed.get("outage-seconds")
+        own_folder = project_folder(folder, name)
+        earlier[name], recalled[name] = apply_options(
+            earlier[name], given[name], service_map, service, own_folder, force=force
+        )
+    print_kept([*common.kept, *(option for each in recalled.values() for option in each.kept)])
     system = plan_all_services(service_map, options, read_environments(peers), earlier)
     for plan in system.plans:
         print_notes(discovery_notes(service_map, plan.service))
@@ -98,21 +104,21 @@ def init_all(
     files: list[Path] = []
     for plan in system.plans:
         name = plan.service.name
-        draft = given.get(name, GivenOptions()).draft
         own_folder = project_folder(folder, name)
         files += _write_service(
-            system, plan._replace(consents=consents), draft, earlier[name].options, own_folder, peers, force=force
+            system, plan._replace(consents=consents), given[name].draft, recalled[name], own_folder, peers, force=force
         )
         for set_aside in earlier[name].tested_dependencies - tested_dependencies(own_folder, name):
             system.decisions.pop(SystemPart(name, set_aside), None)
         remember_parts(folder, system.decisions)
-    unused = [name for name in given if not earlier[name].has_files and name not in system.experiments]
+    unused = [name for name in named_services if not earlier[name].has_files and name not in system.experiments]
     print_notes(f"the options for {name} have no effect, because it is left out" for name in unused)
     if not system.has_anything_to_test:
         print_notes(_omission_lines(system))
         raise NotFound(
             "found no service to test", hint="send your system some requests meanwhile, or watch longer with --seconds"
         )
+    save_options(folder, ALL_SERVICES, common.options)
     suite_file = write_suite_file(folder, consents)
     if suite_file is None and Consent.RESTART_SERVICE in consents:
         allow = f"allow: [{Consent.RESTART_SERVICE}]"
@@ -124,7 +130,7 @@ def _write_service(
     system: SystemPlan,
     plan: ServicePlan,
     draft: ApplicationDraft | None,
-    options: SavedOptions,
+    recalled: Recalled,
     folder: Path,
     peers: str,
     *,
@@ -146,7 +152,7 @@ def _write_service(
         files = report_files(add_experiments(folder, name, experiments))
     else:
         files = report_files(write_experiments(folder, name, experiments, texts, force=force))
-    save_options(folder, name, replace(options, instance=plan.instance_parameters, outage_seconds=plan.outage_seconds))
+    save_with_consents(folder, plan, recalled)
     notes = [*plan_notes(plan), *restart_and_address_notes(plan), store_secrets(draft, folder)]
     if not plan.is_addition:
         notes.append(audit_note(plan, f"--audit {audit_example(name)}"))

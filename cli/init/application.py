@@ -1,12 +1,15 @@
 """The options with which `raftchaos init` learns the application's requests and login, and its advice about them."""
 
+import os
 import shlex
 from collections.abc import Sequence
-from typing import NamedTuple
+from pathlib import Path
+from typing import NamedTuple, Self
 from urllib.parse import urljoin, urlsplit
 
 from raftchaos.cli.options import parse_header
 from raftchaos.cli.passwords import read_password
+from raftchaos.cli.remembered_options import Options
 from raftchaos.cli.views.output import print_note, sanitize, typed_command
 from raftchaos.common.errors import UsageError
 from raftchaos.onboarding.application import (
@@ -14,30 +17,68 @@ from raftchaos.onboarding.application import (
     ApplicationInput,
     RequestAttempt,
 )
+from raftchaos.onboarding.application_options import StoredSecrets
 from raftchaos.onboarding.credentials import suspicious_parameters
-from raftchaos.onboarding.http_request import HttpRequest
+from raftchaos.onboarding.experiments import HealthCriteria, parse_status
+from raftchaos.onboarding.http_request import HttpRequest, Json
 from raftchaos.onboarding.login import FormCredentials
 from raftchaos.scan.inputs.declared_requests import parse_url_options
+from raftchaos.scan.inputs.openapi.security import PASSWORD_VARIABLE
 
 
 class ApplicationOptions(NamedTuple):
     """The options of `raftchaos init` that describe the application."""
 
-    urls: Sequence[str]
-    headers: Sequence[str]
-    login_url: str | None
-    user: str | None
-    password_stdin: bool
+    urls: Sequence[str] = ()
+    headers: Sequence[str] = ()
+    login_url: str | None = None
+    user: str | None = None
+    password_stdin: bool = False
+    password: str | None = None
+    """The password that an earlier `init` has stored."""
+
+    @classmethod
+    def of(cls, options: Options, *, password_stdin: bool = False) -> Self:
+        """Return those among the options of a run."""
+        return cls(
+            urls=options.get("url", ()),
+            headers=options.get("header", ()),
+            login_url=options.get("login"),
+            user=options.get("user"),
+            password_stdin=password_stdin,
+        )
+
+    def with_stored_secrets(self, secret_dir: Path | None, earlier_spec: Json, *, keeps_user: bool) -> Self:
+        """Return the options with the credentials of the earlier application. Raises `UsageError` if one is missing.
+
+        Args:
+            keeps_user: Whether the user is that of the earlier application. A new password wins over the stored one.
+        """
+        if not self.urls:
+            return self
+        secrets = StoredSecrets(secret_dir, parse_requests(self.urls)[0].origin)
+        has_new_password = self.password_stdin or PASSWORD_VARIABLE in os.environ
+        return self._replace(
+            urls=list(map(secrets.fill_in_request, self.urls)),
+            headers=list(map(secrets.fill_in_header, self.headers)),
+            password=secrets.password(earlier_spec) if keeps_user and not has_new_password else None,
+        )
+
+
+def health_criteria(options: Options) -> HealthCriteria:
+    """Return the criteria among the options of a run. Raises `UsageError`."""
+    status = parse_status(options["status"]) if options.get("status") else None
+    return HealthCriteria(status, round(options["max-latency-ms"]) if "max-latency-ms" in options else None)
 
 
 def read_application_input(options: ApplicationOptions) -> ApplicationInput:
     """Parse the options, which name at least one request, and read the password. Raises `UsageError`."""
     if options.user is None and (options.login_url or options.password_stdin):
-        raise UsageError("--login and --password-stdin need a user name", hint="add --user NAME")
+        raise UsageError("--login and --password-stdin need a user name", hint="add --user NAME, or --forget login")
     requests = parse_requests(options.urls)
     login = None
     if options.user is not None:
-        password = read_init_password(options.user, from_stdin=options.password_stdin)
+        password = options.password or read_init_password(options.user, from_stdin=options.password_stdin)
         login = FormCredentials(urljoin(requests[0].url, options.login_url or ""), options.user, password)
     return ApplicationInput(requests, dict(map(parse_header, options.headers)), login)
 

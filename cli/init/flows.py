@@ -6,8 +6,9 @@ experiments probe reads that the scan has sent, and that turn out to work by the
 
 import re
 from collections.abc import Collection, Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
+from raftchaos.cli.remembered_options import Options, select
 from raftchaos.common.errors import UsageError
 from raftchaos.onboarding.application import ApplicationInput, draft_application
 from raftchaos.onboarding.credentials import command_has_credential
@@ -20,42 +21,18 @@ _FIXED_READ: Final = re.compile(r"GET (/[\w./-]*)")
 """The name of a read whose path has no variable."""
 
 
-class FlowOptions(NamedTuple):
-    """The options that name flows. They mean the same as for `raftchaos scan`."""
-
-    flows: tuple[str, ...] = ()
-    openapi: str | None = None
-    user: str | None = None
-    allow_writes: bool = False
-    included: tuple[str, ...] = ()
-    excluded: tuple[str, ...] = ()
-
-    def validate(self) -> None:
-        """Raise `UsageError` unless the options fit together, and can be saved in a file that is committed."""
-        if self.openapi is None and (self.allow_writes or self.included or self.excluded):
-            raise UsageError("--allow-writes, --include and --exclude apply only to --openapi")
-        if any(command_has_credential([flow]) for flow in self.flows):
-            hint = "let it read that from the environment, as in --flow './checkout.sh --token $TOKEN'"
-            raise UsageError("--flow seems to contain a credential, so it cannot be saved", hint=hint)
-        if self.openapi is not None and command_has_credential([self.openapi]):
-            hint = "download the document, and name the file"
-            raise UsageError("--openapi seems to contain a credential, so it cannot be saved", hint=hint)
-
-    def applied_to(self, saved: Mapping[str, object]) -> dict[str, object]:
-        """Return saved settings with these options. Only exclusions outlast the document for which they were given."""
-        settings = dict(saved)
-        if self.openapi is not None:
-            for key in ("user", "allow-writes", "include"):
-                settings.pop(key, None)
-        typed = {
-            "flow": list(self.flows),
-            "openapi": self.openapi,
-            "user": self.user,
-            "allow-writes": self.allow_writes,
-            "include": list(self.included),
-            "exclude": list(self.excluded),
-        }
-        return settings | {key: value for key, value in typed.items() if value}
+def check_flow_options(typed: Options, options: Options) -> None:
+    """Raise `UsageError` unless a run's options fit together, and the typed ones can be saved in a committed file."""
+    if "openapi" not in options and select(options, ["allow-writes", "include", "exclude"]):
+        raise UsageError("--allow-writes, --include and --exclude apply only to --openapi")
+    if any(command_has_credential([flow]) for flow in typed.get("flow", ())):
+        hint = "let it read that from the environment, as in --flow './checkout.sh --token $TOKEN'"
+        raise UsageError("--flow seems to contain a credential, so it cannot be saved", hint=hint)
+    if command_has_credential([typed.get("openapi", "")]):
+        hint = "download the document, and name the file"
+        raise UsageError("--openapi seems to contain a credential, so it cannot be saved", hint=hint)
+    if "openapi" in typed and "login" in typed:
+        raise UsageError("--login does not apply to --openapi, whose document describes the login", hint="leave it out")
 
 
 def names_flows(settings: Mapping[str, object]) -> bool:

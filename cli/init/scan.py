@@ -10,16 +10,16 @@ import contextlib
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final, NamedTuple
-
-import click
+from typing import Final, NamedTuple, Self
 
 from raftchaos.capture.compose.options import ComposeOptions
-from raftchaos.cli.compose_options import compose_settings
-from raftchaos.cli.init.flows import FlowOptions
+from raftchaos.cli.compose_options import compose_settings, parse_compose_options
+from raftchaos.cli.init.earlier_options import SCAN_RULES
+from raftchaos.cli.remembered_options import Options, as_document, parse_options, select
 from raftchaos.cli.scan.config import COMMAND_KEY, DEFAULT_CONFIG, read_settings
 from raftchaos.cli.scan.run import print_scan_notes, run_scan
 from raftchaos.cli.views.output import print_note, sanitize, show
+from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.yaml_writer import as_yaml
 from raftchaos.onboarding.credentials import command_has_credential
 from raftchaos.scan.model.criticality import Criticality
@@ -36,19 +36,25 @@ _CONFIG_HEADER: Final = """\
 # `raftchaos scan` repeats this scan. Add any of its options, as in `skip-check: [isolation]` or `allow-writes: true`.
 # Paths are relative to the folder in which you run it.
 """
+_SAVED_OPTIONS: Final = (*SCAN_RULES, "user")
+"""The options of `init` that are in the scan's settings. The user is that of an OpenAPI document."""
 _CRITICALITIES_WITH_TRAFFIC: Final = (Criticality.REQUIRED, Criticality.OPTIONAL, Criticality.DEGRADED)
 
 
 class ScanOptions(NamedTuple):
     """The options of `raftchaos init` that concern the scan. They mean the same as for `raftchaos scan`."""
 
+    values: Options
+    """The options that apply, typed or earlier."""
     program: tuple[str, ...]
-    hosts: tuple[str, ...]
-    timeout: float
-    start_timeout: float | None
-    compose: ComposeOptions | None = None
-    allowed_traffic: tuple[str, ...] = ()
-    flow_options: FlowOptions = FlowOptions()
+    compose: ComposeOptions | None
+
+    @classmethod
+    def of(cls, values: Options, docker_host: str) -> Self:
+        """Return the options of a run. Raises `UsageError` if they do not fit together."""
+        program = tuple(values.get(COMMAND_KEY, ()))
+        compose = parse_compose_options(values.get("compose"), values.get("compose-options", ""), docker_host, program)
+        return cls(values, program, compose)
 
     @property
     def starts_service(self) -> bool:
@@ -78,7 +84,7 @@ def service_running(origin: str, options: ScanOptions) -> Iterator[None]:
         yield
         return
     print_note(sanitize(f"Starting the service, and waiting for {origin}."))
-    timeout = options.start_timeout or START_TIMEOUT_SECONDS
+    timeout = options.values.get("start-timeout", START_TIMEOUT_SECONDS)
     if options.compose is None:
         service = running_service(options.program, origin, timeout)
     else:
@@ -92,34 +98,39 @@ def service_running(origin: str, options: ScanOptions) -> Iterator[None]:
             runner.run(resources.aclose())
 
 
-def merged_settings(file: Path, options: ScanOptions) -> dict[str, object]:
-    """Return the settings in `file`, if that exists, with the flows that the options name."""
-    return options.flow_options.applied_to(read_settings(file) if file.exists() else {})
+def read_saved_settings(file: Path) -> dict[str, object]:
+    """Return all settings of a scan, or nothing if their file does not exist."""
+    return read_settings(file) if file.exists() else {}
+
+
+def read_scan_options(file: Path) -> Options:
+    """Return those settings of a scan that are options of `init`. Raises `UsageError` if one is invalid."""
+    settings = select(read_saved_settings(file), _SAVED_OPTIONS)
+    command = settings.pop(COMMAND_KEY, [])
+    if not isinstance(command, list):
+        raise UsageError(f"{file}: invalid {COMMAND_KEY}: expected a list of words such as [npm, start]")
+    if isinstance(services := settings.get("compose"), list):  # The others are its workers.
+        settings["compose"] = next(iter(services), None)
+    options = parse_options(settings, file)
+    return options | {COMMAND_KEY: tuple(map(str, command))} if command else options
 
 
 def config_text(file: Path, application_file: Path | None, options: ScanOptions) -> str:
-    """Return the saved settings of the scan as YAML. Those in an existing `file` stay, unless options replace them."""
-    settings = {"timeout": f"{options.timeout:g}s", **merged_settings(file, options)}
+    """Return the settings of the scan as YAML. Those in an existing `file` that have not changed stay as they are."""
+    settings = read_saved_settings(file)
+    earlier = read_scan_options(file)
+    for name in _SAVED_OPTIONS:
+        value = options.values.get(name)
+        if value == earlier.get(name) or (name == COMMAND_KEY and options.has_secret_command):
+            continue
+        if value:
+            settings[name] = as_document(value)
+        else:
+            settings.pop(name, None)
     if application_file is None:
         settings.pop("application", None)
     else:
         settings["application"] = str(application_file)
-    if _is_typed("timeout"):
-        settings["timeout"] = f"{options.timeout:g}s"
-    if options.start_timeout is not None:
-        settings["start-timeout"] = f"{options.start_timeout:g}s"
-    if options.hosts:
-        settings["allow-host"] = list(options.hosts)
-    if options.allowed_traffic:
-        settings["allow-traffic"] = list(options.allowed_traffic)
-    for key, value in compose_settings(options.compose).items():
-        settings.pop(key, None)
-        if value:
-            settings[key] = value
-    if options.compose is not None:
-        settings.pop(COMMAND_KEY, None)
-    if options.program and not options.has_secret_command:
-        settings[COMMAND_KEY] = list(options.program)
     return _CONFIG_HEADER + as_yaml([settings])
 
 
@@ -159,12 +170,8 @@ def scan_arguments(config_file: Path, options: ScanOptions) -> list[str]:
 
 def exec_command(options: ScanOptions) -> str:
     """Return the command line that runs the service with the proxies that its experiments need."""
-    host_options = [word for host in options.hosts for word in ("--allow-host", host)]
+    host_options = [word for host in options.values.get("allow-host", ()) for word in ("--allow-host", host)]
     settings = compose_settings(options.compose)
     service = [word for name, value in settings.items() if value for word in (f"--{name}", value)]
     subject = [*service, *options.engine_arguments] or ["--", *options.printable_command]
     return shlex.join(["raftchaos", "exec", *host_options, *subject])
-
-
-def _is_typed(parameter: str) -> bool:
-    return click.get_current_context().get_parameter_source(parameter) is click.core.ParameterSource.COMMANDLINE

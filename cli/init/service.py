@@ -8,58 +8,76 @@ from pathlib import Path
 from raftchaos.cli.init.application import (
     ApplicationOptions,
     draft_notes,
+    health_criteria,
     login_advice,
     parse_requests,
     print_trials,
     read_application_input,
 )
+from raftchaos.cli.init.earlier_options import (
+    APPLICATION_RULES,
+    options_file,
+    read_earlier_application,
+    read_earlier_options,
+    save_options,
+)
 from raftchaos.cli.init.estimate import estimate_folder, estimate_lines
 from raftchaos.cli.init.files import has_terminal, print_notes, report_files
 from raftchaos.cli.init.prompts import prompt_consent
 from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.remembered_options import (
+    Options,
+    Recalled,
+    forgotten_options,
+    print_ended_consents,
+    print_kept,
+    recall,
+)
 from raftchaos.cli.tasks.slow_nodes import print_pause
 from raftchaos.cli.views.output import escape, print_note, show, table
-from raftchaos.common.errors import Refused, UsageError
+from raftchaos.common.errors import RaftchaosError, Refused, UsageError
 from raftchaos.common.schema.names import sanitize_name
+from raftchaos.common.system.files import read_text
 from raftchaos.common.text import format_names
-from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceMap
+from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, DependencyKind, MappedService, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.node.config import default_data_dir
-from raftchaos.onboarding.application import ApplicationDraft, application_text, draft_application, while_reading
+from raftchaos.onboarding.application import (
+    ApplicationDraft,
+    application_text,
+    draft_application,
+    read_application_name,
+    while_reading,
+)
 from raftchaos.onboarding.credentials import write_secrets
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria
 from raftchaos.onboarding.http_request import Json
 from raftchaos.onboarding.project_files import check_overwrite
+from raftchaos.probes.catalog.http_requests import SECRET_KEY
 from raftchaos.reports.fixes import AUDIT_EXAMPLE
 from raftchaos.suites.planning.audit_load import audit_load
 from raftchaos.suites.planning.dry_runs import try_experiments
-from raftchaos.suites.planning.experiment_files import check_application_owner, signed_files, write_experiments
+from raftchaos.suites.planning.experiment_files import (
+    check_application_owner,
+    has_signed_files,
+    instance_parameters,
+    signed_files,
+    uses_application,
+    write_experiments,
+)
 from raftchaos.suites.planning.instances import with_instance_parameters
 from raftchaos.suites.planning.left_out_events import LeftOut, left_out_events
 from raftchaos.suites.planning.planner import WATCH_HINT, ServiceOptions, find_service, plan_service
-from raftchaos.suites.planning.saved_options import SavedOptions, save_options
+from raftchaos.suites.planning.saved_options import SavedOptions
 from raftchaos.suites.planning.service_experiments import PlannedExperiment, can_cut_off_instance, with_restart_opt_in
 from raftchaos.suites.planning.service_plan import READ_ONLY_FAULTS, ServicePlan
 from raftchaos.suites.report.matrix_text import EVENT_LABELS
 
 
 def init_service(
-    folder: Path,
-    name: str,
-    options: ServiceOptions,
-    application: ApplicationOptions,
-    criteria: HealthCriteria,
-    *,
-    audit: tuple[str, str] | None,
-    watch_seconds: int,
-    peers: str,
-    output: str,
-    force: bool,
+    folder: Path, name: str, typed: Options, *, password_stdin: bool, peers: str, output: str, force: bool
 ) -> None:
     """Discover the dependencies of a service, and write the experiments that its cluster would accept.
-
-    Args:
-        audit: The request that queues a job, and the URL that shows its result.
 
     Raises:
         UsageError: The options do not fit together, or name an unknown dependency.
@@ -67,34 +85,143 @@ def init_service(
         Conflict: Files would be replaced without `force`, or the application belongs to another service.
         Refused: The service is not healthy, a node is too slow, or the cluster would refuse all experiments.
     """
-    if not application.urls and any([*application, *criteria]):
+    name = _name_in_folder(folder, name, typed, peers)
+    earlier = read_earlier_options(folder, name, uses_application=uses_application(folder, name))
+    recalled = recall(earlier, typed)
+    print_kept(recalled.kept)
+    options = recalled.options
+    has_pages = "url" in options
+    if not has_pages and (password_stdin or not options.keys().isdisjoint(APPLICATION_RULES)):
         raise UsageError(
             "a login, --header, --status and --max-latency-ms concern the requests of --url, but there are none",
-            hint="add --url with an endpoint that uses the service's dependencies, or leave them out",
+            hint="add --url with an endpoint that uses the service's dependencies, or leave them out and --forget them",
         )
+    application_file = folder / APPLICATION_FILE_NAME
+    keeps_application = has_pages and not describes_application(typed, password_stdin=password_stdin)
     texts = {}
     draft = None
-    if application.urls:
-        check_overwrite([folder / APPLICATION_FILE_NAME], force)
-        draft = draft_healthy_application(name, application, criteria)
-        texts[folder / APPLICATION_FILE_NAME] = application_text(draft)
-    load = None if audit is None else parse_audit(*audit, None if draft is None else draft.document["spec"])
-    service_map = discover_services(peers, watch_seconds, [] if draft is None else [draft])
-    print_notes(discovery_notes(service_map, find_service(service_map, name)))
-    plan = plan_service(service_map, name, options, read_environments(peers))
-    plan = plan._replace(has_application=draft is not None, audit_load=load)
-    if draft is not None:
+    spec = None
+    if keeps_application:
+        draft = _try_kept_reads(folder, recalled)
+        spec = read_earlier_application(folder)
+    elif has_pages:
+        check_overwrite([application_file], force)
+        application = recalled_application(folder, recalled, password_stdin=password_stdin)
+        draft = draft_healthy_application(name, application, health_criteria(options))
+        texts[application_file] = application_text(draft)
+        spec = draft.document["spec"]
+    saved = saved_options(options, spec)
+    service_map = discover_services(peers, watch_seconds(options), [] if draft is None else [draft])
+    service = find_service(service_map, name)
+    print_notes(discovery_notes(service_map, service))
+    environments = read_environments(peers)
+    # A dependency in an earlier option may be idle this time, but one in a typed option must be known.
+    plan_service(service_map, name, _service_options(typed), environments)
+    plan = saved.plan(service_map, service, ServiceOptions(consents=consents_of(options)), environments)
+    text = read_text(application_file) if keeps_application else texts.get(application_file)
+    if keeps_application:
+        plan = plan._replace(instance_parameters=instance_parameters(folder, service.name))
+    if draft is not None and SECRET_KEY not in str(text):
         plan = asyncio.run(with_instance_parameters(plan, draft))
-        check_application_owner(folder / APPLICATION_FILE_NAME, plan.service.name)
-    check_overwrite(signed_files(folder, plan.service.name), force)
-    if has_terminal() and not options.consents:
+    if texts:
+        check_application_owner(application_file, service.name)
+    check_overwrite(signed_files(folder, service.name), force)
+    if has_terminal() and not plan.consents:
         plan = plan._replace(consents=ask_for_consents([plan]))
-    accepted = accepted_experiments(plan, texts.get(folder / APPLICATION_FILE_NAME), peers)
-    experiments = [with_restart_opt_in(plan, experiment) for experiment in accepted]
-    files = report_files(write_experiments(folder, plan.service.name, experiments, texts, force=force))
-    save_options(folder, plan.service.name, SavedOptions.of_plan(plan, options))
-    print_notes([*plan_notes(plan), *restart_and_address_notes(plan), audit_note(plan), store_secrets(draft, folder)])
+    experiments = [with_restart_opt_in(plan, experiment) for experiment in accepted_experiments(plan, text, peers)]
+    files = report_files(write_experiments(folder, service.name, experiments, texts, force=force))
+    save_with_consents(folder, plan, recalled)
+    secrets_note = store_secrets(draft, folder) if texts else None
+    print_notes([*plan_notes(plan), *restart_and_address_notes(plan), audit_note(plan), secrets_note])
     _show_result(plan, experiments, files, folder / "experiments", output)
+
+
+def _name_in_folder(folder: Path, name: str, typed: Options, peers: str) -> str:
+    """Return a service's full name if the folder may know it by that. Its earlier options steer the main discovery."""
+    sections = options_file(folder).sections()
+    if name in sections or signed_files(folder, name) or not (sections or has_signed_files(folder)):
+        return name
+    seconds = max(watch_seconds(typed), *map(_stored_watch_seconds, sections.values()), 1)
+    matches = discover_services(peers, seconds, []).services_named(name)
+    return matches[0].name if len(matches) == 1 else name
+
+
+def _stored_watch_seconds(section: Options) -> int:
+    seconds = section.get("seconds")
+    return seconds if isinstance(seconds, int) else 0
+
+
+def watch_seconds(options: Options) -> int:
+    """Return how long a discovery lasts."""
+    return int(options.get("seconds", DEFAULT_WATCH_SECONDS))
+
+
+def consents_of(options: Options) -> frozenset[Consent]:
+    """Return the consents among the options of a run."""
+    return frozenset(map(Consent, options.get("allow", ())))
+
+
+def _service_options(options: Options) -> ServiceOptions:
+    return ServiceOptions(
+        optional=options.get("optional", ()),
+        http=options.get("http", ()),
+        restart_commands=options.get("restart-command", ()),
+        host_names=options.get("dns-name", ()),
+    )
+
+
+def saved_options(options: Options, application_spec: Json | None) -> SavedOptions:
+    """Return a service's options in the form that the planner takes. Raises `UsageError` for an invalid audit."""
+    audits = options.get("audit")
+    return SavedOptions(
+        pages=application_spec is not None,
+        audit=parse_audit(audits[-1][0], audits[-1][1], application_spec) if audits else None,
+        objectives=tuple(options.get("steady-state", ())),
+        optional=tuple(options.get("optional", ())),
+        http=tuple(options.get("http", ())),
+        restart_commands=dict(options.get("restart-command", ())),
+        dns_names=dict(options.get("dns-name", ())),
+        outage_seconds=options.get("outage-seconds"),
+    )
+
+
+def save_with_consents(folder: Path, plan: ServicePlan, recalled: Recalled) -> None:
+    """Store the options of a service whose experiments were written, and name the consents that those have lost."""
+    consents = {consent.value for consent in plan.consents}
+    if plan.is_addition:  # The other experiments are as they were.
+        consents.update(recalled.earlier_consents.get("allow", ()))
+    recalled = recalled._replace(options={**recalled.options, "allow": sorted(consents)})
+    save_options(folder, plan.service.name, recalled.options)
+    print_ended_consents(recalled, f"{plan.service.name} has lost the experiments and steps that need")
+
+
+def describes_application(typed: Options, *, password_stdin: bool = False) -> bool:
+    """Return whether the command line changes the application. Otherwise an existing one stays as it is."""
+    return password_stdin or not APPLICATION_RULES.keys().isdisjoint([*typed, *forgotten_options()])
+
+
+def recalled_application(folder: Path, recalled: Recalled, *, password_stdin: bool = False) -> ApplicationOptions:
+    """Return the options of a running service's application, with the stored credentials. Raises `UsageError`."""
+    application = ApplicationOptions.of(recalled.options, password_stdin=password_stdin)
+    spec = read_earlier_application(folder)
+    if spec is None:
+        return application
+    secret_dir = _secret_dir(read_application_name(folder / APPLICATION_FILE_NAME), folder)
+    return application.with_stored_secrets(secret_dir, spec, keeps_user="user" in recalled.kept)
+
+
+def _try_kept_reads(folder: Path, recalled: Recalled) -> ApplicationDraft | None:
+    """Try the reads of an application that stays, so that they can keep the service busy during the discovery."""
+    urls = [url for url in recalled.options["url"] if url.startswith("GET ")]
+    if not urls:
+        return None
+    try:
+        application = recalled_application(folder, recalled._replace(options={**recalled.options, "url": urls}))
+        given = read_application_input(application)
+        return asyncio.run(draft_application("application", given, health_criteria(recalled.options)))
+    except RaftchaosError as error:  # The user may have written a login that only the peers can perform.
+        print_notes([f"the requests of {folder / APPLICATION_FILE_NAME} are not sent meanwhile: {error.message}"])
+        return None
 
 
 def draft_healthy_application(name: str, options: ApplicationOptions, criteria: HealthCriteria) -> ApplicationDraft:
@@ -111,7 +238,7 @@ def draft_healthy_application(name: str, options: ApplicationOptions, criteria: 
         elif not trial.is_good and criteria.status is None:
             raise Refused(
                 f"{url} returned {trial.visit.response.status}, expected a URL that works without faults",
-                hint="correct --url, or name the expected status with --status",
+                hint="correct --url, name the expected status with --status, or remove earlier ones with --forget url",
             )
     return draft
 
@@ -128,10 +255,10 @@ def parse_audit(write_text: str, read_url: str, application_spec: Json | None) -
     return audit_load(write, read_url, application_spec)
 
 
-def discover_services(peers: str, watch_seconds: int, drafts: Sequence[ApplicationDraft]) -> ServiceMap:
+def discover_services(peers: str, seconds: int, drafts: Sequence[ApplicationDraft]) -> ServiceMap:
     """Return the map of the running services, and tell the user how long that takes."""
-    print_note(f"Watching the connections of all nodes for {watch_seconds} s.")
-    return call_peer(peers, lambda client: while_reading(drafts, client.discover(seconds=watch_seconds)))
+    print_note(f"Watching the connections of all nodes for {seconds} s.")
+    return call_peer(peers, lambda client: while_reading(drafts, client.discover(seconds=seconds)))
 
 
 def read_environments(peers: str) -> dict[str, str]:
@@ -315,9 +442,13 @@ def store_secrets(draft: ApplicationDraft | None, folder: Path) -> str | None:
     """Store the application's credentials outside the project, and return a note on how the peers get them."""
     if draft is None or not draft.secrets:
         return None
-    secret_dir = default_data_dir(draft.document["metadata"]["name"], folder / APPLICATION_FILE_NAME) / "secrets"
+    secret_dir = _secret_dir(draft.document["metadata"]["name"], folder)
     stored = write_secrets(secret_dir, draft.document["spec"]["baseUrl"], draft.secrets)
     return f"the peers need the credentials: copy {stored} into the folder `secrets` of each peer's data directory"
+
+
+def _secret_dir(application_name: str, folder: Path) -> Path:
+    return default_data_dir(application_name, folder / APPLICATION_FILE_NAME) / "secrets"
 
 
 def _show_result(

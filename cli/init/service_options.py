@@ -9,18 +9,28 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.cli.init.application import ApplicationOptions
+from raftchaos.cli.init.application import health_criteria
+from raftchaos.cli.init.earlier_options import read_earlier_application, read_earlier_options
 from raftchaos.cli.init.files import print_notes
-from raftchaos.cli.init.service import draft_healthy_application, parse_audit
+from raftchaos.cli.init.service import (
+    describes_application,
+    draft_healthy_application,
+    parse_audit,
+    recalled_application,
+    saved_options,
+)
+from raftchaos.cli.remembered_options import Recalled, forgotten_options, recall
 from raftchaos.common.errors import Conflict, UsageError
 from raftchaos.common.schema.errors import spelling_hint
 from raftchaos.faults.results.service_map import MappedService, ServiceMap
-from raftchaos.onboarding.application import ApplicationDraft, read_application_spec
-from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria
+from raftchaos.onboarding.application import ApplicationDraft
+from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.suites.planning.all_services import EarlierService
+from raftchaos.suites.planning.experiment_files import uses_application
 from raftchaos.suites.planning.known_parts import folder_name
 from raftchaos.suites.planning.planner import find_service
 from raftchaos.suites.planning.service_experiments import find_dependencies
+from raftchaos.suites.planning.service_folders import project_folder
 
 _PREFIXED: Final = re.compile(r"([^\s=:/?][^\s=:?]*)=(.+)", re.DOTALL)
 """A value with its service. No URL, path or request begins like that."""
@@ -35,6 +45,18 @@ class GivenOptions:
     audit: tuple[str, str] | None = None
     draft: ApplicationDraft | None = None
     """The application of `urls`, once its requests have been tried."""
+    outage_seconds: int | None = None
+
+    def recall(self, folder: Path, service: str) -> Recalled:
+        """Return these options with the earlier ones in the service's own folder."""
+        typed = {
+            "url": self.urls,
+            "optional": self.optional,
+            "audit": self.audit and [self.audit],
+            "outage-seconds": self.outage_seconds,
+        }
+        earlier = read_earlier_options(folder, service, uses_application=uses_application(folder, service))
+        return recall(earlier, {name: value for name, value in typed.items() if value})
 
 
 class OptionsByService(NamedTuple):
@@ -44,12 +66,12 @@ class OptionsByService(NamedTuple):
     optional_for_all: Sequence[str] = ()
     """The dependencies that are optional for every service that calls them."""
 
-    def try_pages(self) -> list[ApplicationDraft]:
+    def try_pages(self, folder: Path) -> list[ApplicationDraft]:
         """Try the requests of each service, and return the applications. Raises `Refused` if one is unhealthy."""
         for name, given in self.services.items():
             if given.urls:
-                options = ApplicationOptions(given.urls, headers=(), login_url=None, user=None, password_stdin=False)
-                given.draft = draft_healthy_application(name, options, HealthCriteria())
+                own_folder = project_folder(folder, name)
+                given.draft = _draft(own_folder, name, given.recall(own_folder, name))
         return [given.draft for given in self.services.values() if given.draft is not None]
 
     def by_full_name(self, service_map: ServiceMap, folder: Path) -> dict[str, GivenOptions]:
@@ -72,6 +94,10 @@ class OptionsByService(NamedTuple):
                 if _find_dependency(service_map, service, name) is not None:
                     options.setdefault(service.name, GivenOptions()).optional.append(name)
         return options
+
+
+def _draft(folder: Path, service: str, recalled: Recalled) -> ApplicationDraft:
+    return draft_healthy_application(service, recalled_application(folder, recalled), health_criteria(recalled.options))
 
 
 def parse_service_options(
@@ -114,8 +140,8 @@ def apply_options(
     folder: Path,
     *,
     force: bool,
-) -> EarlierService:
-    """Return what is known of a service, with the given options added to its saved ones.
+) -> tuple[EarlierService, Recalled]:
+    """Return what is known of a service, and its options: the given ones and the earlier ones.
 
     Args:
         folder: The service's own folder.
@@ -124,40 +150,46 @@ def apply_options(
         UsageError: An optional dependency is unknown.
         Conflict: The options would change experiments that exist, without `force`.
     """
-    saved = earlier.options
-    optional = []
+    is_named = bool(given.urls or given.optional or given.audit)
+    before = read_earlier_options(folder, service.name, uses_application=earlier.options.pages)
+    earlier_optional = () if "optional" in forgotten_options() else before.get("optional", ())
+    optional = {}
     for name in given.optional:
         dependency = _find_dependency(service_map, service, name)
-        if dependency is None and name not in saved.optional:
+        if dependency is None and name not in earlier_optional:
             names = [other.name for other in find_dependencies(service_map, service)]
             raise UsageError(
                 f"found {name!r}, expected one dependency of {service.name}", hint=spelling_hint(name, names)
             )
-        if name not in saved.optional and dependency not in saved.optional:
-            optional.append((name, dependency))
-    if given.draft is not None and saved.pages and not force:
-        print_notes(
-            [f"kept {folder / APPLICATION_FILE_NAME}. To replace it with the URLs that you have given, add --force"]
-        )
+        if name not in earlier_optional and dependency not in earlier_optional:
+            optional[name] = dependency
+    given.optional = list(optional)
+    forgets = not forgotten_options().isdisjoint(before)
+    if given.urls and "url" in before and not force:
+        print_notes([f"kept {folder / APPLICATION_FILE_NAME}. To add the URLs that you have given, add --force"])
+        given.urls = []
         given.draft = None
-    application = None if given.draft is None else given.draft.document["spec"]
-    if application is None and saved.pages:
-        application = read_application_spec(folder / APPLICATION_FILE_NAME)
-    options = replace(
-        saved,
-        pages=application is not None,
-        optional=(*saved.optional, *dict.fromkeys(name for name, _ in optional)),
-        audit=saved.audit if given.audit is None else parse_audit(*given.audit, application),
-    )
+    recalled = given.recall(folder, service.name)
+    has_pages = "url" in recalled.options
+    # A draft that was made under an alias of the service lacks its earlier requests.
+    is_incomplete = given.draft is not None and len(given.draft.trials) < len(recalled.options["url"])
+    if has_pages and force and (is_incomplete or (forgets and given.draft is None and describes_application({}))):
+        given.draft = _draft(folder, service.name, recalled)
+    application = None
+    if has_pages:
+        application = read_earlier_application(folder) if given.draft is None else given.draft.document["spec"]
+    instance = earlier.options.instance if has_pages else None
+    options = replace(saved_options(recalled.options, application), instance=instance)
     if earlier.has_files and force:
-        return earlier._replace(options=options, omission=None)
-    changes_a_link = any(dependency in earlier.tested_dependencies for _, dependency in optional)
-    if earlier.has_files and (changes_a_link or (options.pages, options.audit) != (saved.pages, saved.audit)):
+        return earlier._replace(options=options, omission=None if is_named or forgets else earlier.omission), recalled
+    changes_a_link = not earlier.tested_dependencies.isdisjoint(optional.values())
+    changes_audit = options.audit != saved_options(before, application).audit
+    if earlier.has_files and (forgets or changes_a_link or changes_audit or has_pages != ("url" in before)):
         raise Conflict(
             f"these options would change the experiments in {folder}",
             hint="add --force to replace those that you have not edited, and repeat your --allow options",
         )
-    return earlier._replace(options=options)
+    return earlier._replace(options=options), recalled
 
 
 def _find_dependency(service_map: ServiceMap, service: MappedService, name: str) -> str | None:

@@ -109,6 +109,8 @@ async def draft_application(name: str, given: ApplicationInput, criteria: Health
         trials = [
             await _try_request(browser, request, given.headers, session, secrets, criteria) for request in requests
         ]
+    # A repeated `init` names the earlier requests again, but by the pages to which they have redirected.
+    trials = [trial for index, trial in enumerate(trials) if all(trial.steps != each.steps for each in trials[:index])]
     if session is not None and criteria.status is None:
         _check_logged_in(trials)
     headers = secrets.protect_headers({**given.headers, **(session.header_templates if session else {})})
@@ -148,6 +150,11 @@ def read_application_spec(file: Path) -> Json:
     return dict(_find_application(file, read_text(file)).source_data["spec"])
 
 
+def read_application_name(file: Path) -> str:
+    """Return the name of the Application in a file. Raises as `parse_application` does."""
+    return str(_find_application(file, read_text(file)).source_data["metadata"]["name"])
+
+
 def _find_application(file: Path, text: str) -> Document:
     for document in load_documents(text, str(file)):
         if isinstance(document.model, Application):
@@ -164,7 +171,7 @@ def _common_origin(given: ApplicationInput) -> str:
     if other_origins:
         raise UsageError(
             f"found requests to both {first_origin} and {other_origins[0]}, expected one scheme, host and port",
-            hint="run `raftchaos init` with another folder for each application",
+            hint="name another folder for each application; to replace the earlier requests, add --forget url",
         )
     return first_origin
 

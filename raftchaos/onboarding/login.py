@@ -25,7 +25,7 @@ _TOKEN_NAMES: Final = (
 )
 """The patterns for the name of the field or header that holds a session's token, most likely first."""
 _MIN_TOKEN_LENGTH: Final = 8  # A shorter value is more likely to be a type or a flag.
-_COMMON_TOKEN_HEADERS: Final = (
+COMMON_TOKEN_HEADERS: Final = (
     ("Authorization", f"Bearer {TOKEN_PLACEHOLDER}"),
     ("Authorization", f"Token {TOKEN_PLACEHOLDER}"),
     ("Authorization", f"JWT {TOKEN_PLACEHOLDER}"),
@@ -166,7 +166,7 @@ async def _choose_token_header(
 
     If no request needs the token, the choice cannot be tested.
     """
-    candidates = [session._replace(header_templates={name: template}) for name, template in _COMMON_TOKEN_HEADERS]
+    candidates = [session._replace(header_templates={name: template}) for name, template in COMMON_TOKEN_HEADERS]
     for request in requests:
         without_token = request._replace(headers={**request.headers, **headers})
         if not request.is_safe or (await browser.send(without_token)).status < 300:

@@ -613,7 +613,7 @@ MUTANTS = (
     ),
     Mutant(
         "the token that is exported for Prometheus can only read",
-        "monitoring.dashboards.prometheus_job:_find_reusable_token",
+        "monitoring.dashboards.prometheus_job:_find_viewer_token",
         "role",
         "unit/monitoring/dashboards/test_prometheus_job.py",
         "True",

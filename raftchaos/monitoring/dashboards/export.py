@@ -21,6 +21,11 @@ DEFAULT_RUNBOOKS_URL: Final = "https://raftchaos.example/docs/guides/runbooks.md
 """The URL of the page in the bundled runbook links: a placeholder in a reserved domain, for `export` to replace."""
 _RELEASED_RUNBOOKS_URL: Final = "https://raftchaos.example/docs/guides/runbooks"
 """The placeholder of 0.4.0, which had a folder with a page for each alert."""
+_ALERTS_FILE: Final = Path("prometheus/rules/raftchaos-alerts.yml")
+_RUNBOOK_LINK: Final = re.compile(
+    r"runbook_url: (?:(?P<page>\S+)#raftchaosnoleader|(?P<folder>\S+)/no-leader\.md)$", re.MULTILINE
+)
+"""The link of one alert: to a section, or in 0.4.0 to a page of a folder."""
 _BUNDLED_DASHBOARDS_PATH: Final = '"/etc/raftchaos/monitoring/dashboards"'
 """The folder that the bundled provisioning names, for `export` to replace."""
 READABLE_FILE: Final = files.Permissions(0o644)
@@ -67,6 +72,19 @@ def export(generated: GeneratedFiles, runbooks: str = DEFAULT_RUNBOOKS_URL) -> l
             f"{folder} cannot be written: {error.strerror}", hint="choose a folder that you can write to"
         ) from error
     return paths
+
+
+def exported_runbooks(folder: Path) -> str | None:
+    """Return the URL to which the alerts of an earlier export link, or None if that has had no such URL."""
+    try:
+        text = (folder / _ALERTS_FILE).read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return None
+    link = _RUNBOOK_LINK.search(text)
+    if link is None:
+        return None
+    url = link["page"] or f"{link['folder']}.md"
+    return None if url == DEFAULT_RUNBOOKS_URL else url
 
 
 def _digest_if_released(file: Path, name: Path, replacements: Mapping[str, str]) -> list[str]:

@@ -17,6 +17,7 @@ import stat
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 import yaml
 from msgspec import Struct
@@ -28,7 +29,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError, NoQuorum
 from raftchaos.common.identity.certificates import ANY_PEER_NAME
 from raftchaos.common.identity.tokens import parse_api_token
-from raftchaos.common.network.address import is_loopback, parse_address
+from raftchaos.common.network.address import is_ip_address, is_loopback, parse_address
 from raftchaos.common.system.files import Permissions, read_regular_file, write_atomically
 from raftchaos.common.system.generated_files import GeneratedFiles, text_digest
 from raftchaos.monitoring.dashboards.export import READABLE_FILE
@@ -39,7 +40,9 @@ _REFRESH_INTERVAL: Final = "15s"
 """The longest time until Prometheus learns that a node has joined or was removed."""
 _TARGETS_PATH: Final = "/api/v1/prometheus/targets"
 _TOKEN_LIFETIME_SECONDS: Final = limits.MAX_TOKEN_LIFETIME
+_TOKEN_NAME_PREFIX: Final = "prometheus-"
 _MAX_TOKEN_FILE_BYTES: Final = 1024
+_CONFIG_FILE: Final = Path("prometheus/raftchaos.yml")
 # A new cluster records its first node and its CA shortly after it has begun to respond.
 _FOUNDING_TIMEOUT_SECONDS: Final = 10.0
 _FOUNDING_POLL_SECONDS: Final = 0.2
@@ -117,12 +120,14 @@ async def export_job(
     gid: int | None,
     now: float,
     dns_address: str | None = None,
+    *,
+    is_private: bool = False,
 ) -> ExportedJob:
     """Write the configuration, the CA and a viewer's token to the folder `prometheus` that `export` has created.
 
-    A token from an earlier export is kept for the first half of its lifetime. No token is ever revoked, because a copy
-    of it may be in use on another machine. The CA and the token have files of their own, so they are renewed even if
-    the user has edited the configuration.
+    A token from an earlier export is kept for the first half of its lifetime. The cluster revokes it when its successor
+    is first used, so a Prometheus on another machine has time to get the new file. The CA and the token have files of
+    their own, so they are renewed even if the user has edited the configuration.
 
     Args:
         generated: The writer that was given to `export`. Its folder must be absolute.
@@ -130,13 +135,14 @@ async def export_job(
             private.
         now: The time in seconds since the Unix epoch.
         dns_address: `NAME:PORT`, where the name leads to some of the peers, or None to ask the present voters.
+        is_private: Whether to withdraw the permission of a group from an existing file.
 
     Raises:
         HostEnvironmentError: A file cannot be read or written.
         NoQuorum: A new token is needed, but the cluster has no majority.
     """
     job_folder = generated.folder / "prometheus"
-    config_file = job_folder / "raftchaos.yml"
+    config_file = generated.folder / _CONFIG_FILE
     ca_file = job_folder / "raftchaos-ca.pem"
     token_file = job_folder / "raftchaos-token"
     files = [config_file]
@@ -144,7 +150,7 @@ async def export_job(
     credentials = None
     if cluster.authorities is not None:
         # The token comes first. If the cluster cannot issue one, the earlier job remains as it was.
-        token = await _ensure_token(client, cluster.tokens, token_file, gid, now)
+        token = await _ensure_token(client, cluster.tokens, token_file, gid, now, is_private=is_private)
         write_atomically(ca_file, cluster.authorities.encode(), READABLE_FILE)
         files += [ca_file, token_file]
         credentials = {
@@ -167,6 +173,24 @@ async def export_job(
         loopback_nodes=tuple(node.name for node in cluster.nodes if is_loopback(parse_address(node.api_address)[0])),
         token=token,
     )
+
+
+def exported_dns_address(folder: Path, cluster: ScrapedCluster | None) -> str | None:
+    """Return the `dns_address` of an earlier export, or None if its job asks the voters, or cannot be read."""
+    try:
+        jobs = yaml.safe_load((folder / _CONFIG_FILE).read_bytes())["scrape_configs"]
+        ((discovery,),) = [job["http_sd_configs"] for job in jobs if job["job_name"] == "raftchaos"]
+        url = urlsplit(discovery["url"])
+        server_name = discovery["tls_config"].get("server_name")
+    except OSError, yaml.YAMLError, LookupError, TypeError, ValueError, AttributeError:
+        return None
+    if server_name == ANY_PEER_NAME:
+        return str(url.netloc)
+    # With the user's own CA, such a job looks like that of a single voter.
+    if cluster is not None and not cluster.has_external_ca:
+        return None
+    is_node = cluster is not None and any(node.api_address == url.netloc for node in cluster.nodes)
+    return None if is_node or is_ip_address(url.hostname or "") else str(url.netloc)
 
 
 class _DumperWithoutAliases(yaml.SafeDumper):
@@ -211,20 +235,25 @@ def _configuration(
 
 
 async def _ensure_token(
-    client: Client, tokens: tuple[TokenView, ...], file: Path, gid: int | None, now: float
+    client: Client, tokens: tuple[TokenView, ...], file: Path, gid: int | None, now: float, *, is_private: bool
 ) -> JobToken:
     """Make sure that the file holds a viewer's token of this cluster that is not due for renewal."""
     text, permissions = _read_token_file(file)
     if gid is not None:
         permissions = Permissions(0o640, permissions.uid, gid)
+    elif is_private:
+        permissions = Permissions(0o600, permissions.uid)
     is_shared = permissions.uid not in (None, os.geteuid()) or bool(permissions.mode & stat.S_IRGRP)
-    if reusable := _find_reusable_token(text, tokens, now):
-        token = JobToken(reusable.name, reusable.expires_ms, is_new=False, is_shared=is_shared)
+    earlier = _find_viewer_token(text, tokens)
+    if earlier is not None and earlier.expires_ms >= (now + _TOKEN_LIFETIME_SECONDS / 2) * 1000:
+        token = JobToken(earlier.name, earlier.expires_ms, is_new=False, is_shared=is_shared)
     else:
         _check_writable(file, permissions)  # A token that cannot be stored would stay valid, unused, for a year.
         # Names must be unique, and another folder may hold the token of another Prometheus.
-        name = f"prometheus-{secrets.token_hex(4)}"
-        issued = await client.create_token(name, "viewer", _TOKEN_LIFETIME_SECONDS)
+        name = f"{_TOKEN_NAME_PREFIX}{secrets.token_hex(4)}"
+        # A token that the user has put into the file may have other uses.
+        replaced_id = earlier.id if earlier is not None and earlier.name.startswith(_TOKEN_NAME_PREFIX) else None
+        issued = await client.create_token(name, "viewer", _TOKEN_LIFETIME_SECONDS, replaces=replaced_id)
         text, _, _ = issued.token.partition("@")  # The rest identifies the CA, for raftchaos' own clients.
         token = JobToken(name, issued.expires_ms, is_new=True, is_shared=is_shared)
     write_atomically(file, text.encode(), permissions)
@@ -254,14 +283,10 @@ def _read_token_file(file: Path) -> tuple[str, Permissions]:
     return text, Permissions(stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid)
 
 
-def _find_reusable_token(text: str, tokens: tuple[TokenView, ...], now: float) -> TokenView | None:
-    """Return the cluster's record of a token, if the token can only read and has half of a full lifetime left."""
+def _find_viewer_token(text: str, tokens: tuple[TokenView, ...]) -> TokenView | None:
+    """Return the cluster's record of a token, if the token can only read."""
     id_and_secret = parse_api_token(text)
     if id_and_secret is None:
         return None
     token_id, _ = id_and_secret
-    min_expires_ms = (now + _TOKEN_LIFETIME_SECONDS / 2) * 1000
-    for token in tokens:
-        if token.id == token_id and token.role == "viewer" and token.expires_ms >= min_expires_ms:
-            return token
-    return None
+    return next((token for token in tokens if token.id == token_id and token.role == "viewer"), None)

@@ -17,6 +17,8 @@ from raftchaos.common.system.generated_files import backup_path
 from raftchaos.experiments.cells import DEPENDENCY_ANNOTATION, SERVICE_ANNOTATION
 from raftchaos.experiments.suites import SystemPart
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
+from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
+from raftchaos.onboarding.http_request import Json
 from raftchaos.onboarding.project_files import WrittenFiles, check_overwrite, project_files, write_files
 from raftchaos.suites.planning.dependency_events import IDLE_LINK_EVENTS
 from raftchaos.suites.planning.known_parts import folder_name, forget_parts
@@ -116,6 +118,24 @@ def has_signed_files(folder: Path) -> bool:
     return any(text.startswith(_SIGNATURE_PREFIX) for text in _read_experiments(folder).values())
 
 
+def uses_application(folder: Path, service: str) -> bool:
+    """Return whether a folder has an Application document that a service's generated experiments probe."""
+    texts = (file.read_bytes() for file in signed_files(folder, service))
+    return (folder / APPLICATION_FILE_NAME).exists() and any(APPLICATION_FILE_NAME.encode() in text for text in texts)
+
+
+def instance_parameters(folder: Path, service: str) -> Json | None:
+    """Return the `ServicePlan.instance_parameters` with which a service's experiments were written."""
+    for file in signed_files(folder, service):
+        match _read_document(file):
+            case {"spec": {"steadyState": [*probes]}}:
+                for probe in probes:
+                    match probe:
+                        case {"name": "instance", "from": "targets", "parameters": {**parameters}}:
+                            return {str(name): value for name, value in parameters.items()}
+    return None
+
+
 def read_acceptance(file: Path) -> str | None:
     """Return the reason for which an experiment's file accepts a failure, or None if it has none or is unreadable."""
     return _read_annotations(file).get(ACCEPTED_ANNOTATION)
@@ -130,9 +150,13 @@ def tested_dependencies(folder: Path, service: str) -> frozenset[str]:
     )
 
 
-def _read_annotations(file: Path) -> dict[str, str]:
+def _read_document(file: Path) -> object:
     documents = read_yaml(file.read_text(encoding="utf-8-sig", errors="replace"), str(file), Problems())
-    match documents[0].as_typed(lambda _: True) if documents else None:
+    return documents[0].as_typed(lambda _: True) if documents else None
+
+
+def _read_annotations(file: Path) -> dict[str, str]:
+    match _read_document(file):
         case {"metadata": {"annotations": {**annotations}}}:
             return {str(key): value for key, value in annotations.items() if isinstance(value, str)}
     return {}

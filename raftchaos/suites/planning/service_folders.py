@@ -7,9 +7,15 @@ from raftchaos.common.system.generated_files import MANIFEST_NAME
 from raftchaos.experiments.suites import SystemPart
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.suites.planning.all_services import EarlierService, Omission
-from raftchaos.suites.planning.experiment_files import has_signed_files, signed_files, tested_dependencies
+from raftchaos.suites.planning.experiment_files import (
+    has_signed_files,
+    instance_parameters,
+    signed_files,
+    tested_dependencies,
+    uses_application,
+)
 from raftchaos.suites.planning.known_parts import Decision, canonical, folder_name, read_known_parts
-from raftchaos.suites.planning.saved_options import SavedOptions, read_saved_options
+from raftchaos.suites.planning.saved_options import SavedOptions
 
 
 def read_earlier_services(folder: Path, services: Iterable[str], *, force: bool) -> dict[str, EarlierService]:
@@ -46,7 +52,6 @@ def _read_service(folder: Path, service: str, settled: Collection[SystemPart], *
         is_excluded = SystemPart(name) in settled and not has_signed_files(own_folder)
         return EarlierService(omission=Omission.EXCLUDED if is_excluded else None, listed_dependencies=listed)
     has_application = (own_folder / APPLICATION_FILE_NAME).exists()
-    has_pages = has_application and any(APPLICATION_FILE_NAME.encode() in file.read_bytes() for file in files)
     omission = None if force else Omission.HAS_EXPERIMENTS
     if own_folder == folder or has_application:
         omission = Omission.HAS_OWN_EXPERIMENTS
@@ -56,5 +61,7 @@ def _read_service(folder: Path, service: str, settled: Collection[SystemPart], *
         tested_dependencies=tested_dependencies(own_folder, service),
         listed_dependencies=listed,
         may_have_deleted_links=not listed and not (own_folder / MANIFEST_NAME).exists(),
-        options=read_saved_options(own_folder).get(service, SavedOptions(pages=has_pages)),
+        options=SavedOptions(
+            pages=uses_application(own_folder, service), instance=instance_parameters(own_folder, service)
+        ),
     )

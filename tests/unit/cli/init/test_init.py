@@ -284,17 +284,18 @@ def test_flows_whose_scan_cannot_start_are_not_saved(raftchaos: Callable[..., Cl
     assert not list(Path("chaos").iterdir())
 
 
-def test_another_document_does_not_inherit_the_permission_to_write(raftchaos: Callable[..., CliResult]) -> None:
+def test_a_repeated_scan_keeps_the_settings_but_not_the_permission_to_write(
+    raftchaos: Callable[..., CliResult],
+) -> None:
     options = ["--url", "http://127.0.0.1:1/", "--force"]
     first = ["--openapi", "first.json", "--user", "ann", "--allow-writes", "--exclude", "/mails"]
     assert raftchaos("init", *options, *first).code == 0
-    assert raftchaos("init", *options, "--flow", "./checkout.sh").code == 0
-    plan = plan_from_arguments([], "example")
-    assert (plan.credentials.user, plan.allow_writes, plan.flows) == ("ann", True, ("./checkout.sh",))
+    assert plan_from_arguments([], "example").allow_writes
 
-    assert raftchaos("init", *options, "--openapi", "second.json").code == 0
-    plan = plan_from_arguments([])
-    assert (plan.openapi, plan.credentials.user, plan.allow_writes) == (Path("second.json"), None, False)
+    result = raftchaos("init", *options, "--openapi", "second.json")
+    assert "leaves out what needs --allow-writes" in result.err
+    plan = plan_from_arguments([], "example")
+    assert (plan.openapi, plan.credentials.user, plan.allow_writes) == (Path("second.json"), "ann", False)
     assert plan.operations.excluded == ("/mails",)
 
 

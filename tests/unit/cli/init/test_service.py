@@ -18,7 +18,6 @@ from raftchaos.cli.init.service import (
     plan_notes,
     restart_and_address_notes,
 )
-from raftchaos.cli.init.service_options import OptionsByService
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.system.generated_files import MANIFEST_NAME
 from raftchaos.experiments.cells import FaultKind
@@ -29,7 +28,6 @@ from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.project_files import write_files
 from raftchaos.suites.planning.dry_runs import DryRunResult, RefusedExperiment
 from raftchaos.suites.planning.experiment_files import signature, write_experiments
-from raftchaos.suites.planning.planner import ServiceOptions
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 from raftchaos.suites.report.matrix_text import EVENT_LABELS
@@ -51,7 +49,9 @@ def notes_about(dependency: Dependency) -> list[str]:
 
 
 @pytest.fixture
-def init_services(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[str]]:
+def init_services(
+    raftchaos: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Callable[..., list[str]]:
     """Return a function that runs `init --all` on a cluster with some services, and returns the folders' names."""
     monkeypatch.setattr(init_all, "read_environments", lambda _: {})
     monkeypatch.setattr(init_all, "accepted_experiments", lambda plan, *_: list(plan_experiments(plan)))
@@ -59,9 +59,8 @@ def init_services(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[.
     def run(*names: str, force: bool = False) -> list[str]:
         service_map = replace(NO_LINKS, services=tuple(service(name=name) for name in names))
         monkeypatch.setattr(init_all, "discover_services", lambda *_: service_map)
-        init_all.init_all(
-            tmp_path, ServiceOptions(), OptionsByService({}), watch_seconds=1, peers="auto", output="json", force=force
-        )
+        result = raftchaos("init", str(tmp_path), "--all", *(["--force"] if force else []))
+        assert result.code == 0, result.err
         return sorted(folder.name for folder in tmp_path.glob("*/"))
 
     return run

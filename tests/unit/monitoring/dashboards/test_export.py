@@ -19,6 +19,7 @@ from raftchaos.monitoring.dashboards.export import (
     bundled_files,
     export,
     exported_files,
+    exported_runbooks,
 )
 from raftchaos.monitoring.dashboards.prometheus_job import SCRAPE_INTERVAL
 from tests.support.doc_pages import read_page
@@ -127,6 +128,14 @@ def test_an_edited_file_outlasts_every_export(tmp_path: Path) -> None:
         export(generated, "https://wiki.example/runbooks")
         (kept,) = generated.kept
         assert (receivers.read_text(), Path(kept.new_version).read_text()) == (original + "# mine\n", original)
+
+
+@pytest.mark.parametrize("link", ["runbooks.md#raftchaosnoleader", "runbooks/no-leader.md"])
+def test_the_runbooks_of_an_earlier_release_are_found(tmp_path: Path, link: str) -> None:
+    export(exported_files(tmp_path))
+    assert exported_runbooks(tmp_path) is None
+    (tmp_path / "prometheus/rules/raftchaos-alerts.yml").write_text(f"runbook_url: https://wiki.example/{link}\n")
+    assert exported_runbooks(tmp_path) == "https://wiki.example/runbooks.md"
 
 
 def test_the_unedited_files_of_0_4_0_are_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -98,12 +98,26 @@ async def test_a_repeated_export_changes_nothing_and_needs_no_quorum(exporter: E
     assert exporter.permissions()[0] == 0o640
 
 
-async def test_a_token_is_replaced_in_the_second_half_of_its_year_but_stays_valid(exporter: Exporter) -> None:
+async def test_renewed_tokens_stay_valid_until_the_new_one_is_used(exporter: Exporter) -> None:
+    tokens = []
+    for days_later in (0, 185, 185):
+        await exporter.export(days_later=days_later)
+        tokens.append(exporter.token())
+    assert len(set(tokens)) == 3
+    assert await role_of(exporter.secured, tokens[0]) == "viewer"
+
+    exporter.secured.peer.quorum = False
+    assert [await role_of(exporter.secured, token) for token in (tokens[2], tokens[0])] == ["viewer", "viewer"]
+    exporter.secured.peer.quorum = True
+    assert [await role_of(exporter.secured, token) for token in reversed(tokens)] == ["viewer", None, None]
+
+
+async def test_a_token_that_the_user_has_put_into_the_file_is_not_revoked(exporter: Exporter) -> None:
+    own_token = exporter.secured.token("viewer", seconds=DAY)
+    exporter.token_file.write_text(own_token)
     await exporter.export()
-    old_token = exporter.token()
-    await exporter.export(days_later=185)
-    assert exporter.token() != old_token
-    assert [await role_of(exporter.secured, token) for token in (old_token, exporter.token())] == ["viewer", "viewer"]
+    assert exporter.token() != own_token
+    assert [await role_of(exporter.secured, token) for token in (exporter.token(), own_token)] == ["viewer", "viewer"]
 
 
 async def test_the_job_stays_as_it_was_if_no_token_can_be_issued(exporter: Exporter) -> None:

@@ -37,10 +37,9 @@ def test_the_folder_is_a_valid_suite(release: str) -> None:
     assert suite.may_restart_services
 
 
-def test_init_knows_the_service_and_its_options(release: str) -> None:
+def test_init_knows_the_service_and_its_links(release: str) -> None:
     shop = read_earlier_services(DATA / release / "project" / "chaos", ["shop"], force=True)["shop"]
     assert shop.tested_dependencies == shop.listed_dependencies == {"cache"}
-    assert shop.options.optional == ("cache",)
 
 
 def test_only_the_files_that_the_user_has_changed_are_kept(tmp_path: Path, release: str) -> None:
