@@ -39,6 +39,9 @@ sys.dont_write_bytecode = False
 # A shell starts background jobs with SIGINT ignored, and child processes inherit that. The tests of Ctrl-C need it.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+# `nohup` does the same with SIGHUP. A handler that does nothing still protects this process, and is not inherited.
+if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+    signal.signal(signal.SIGHUP, lambda *_: None)
 
 MAY_BE_MISSING = Path(__file__).parent.parent / ".ci" / "missing"
 GC_THRESHOLD = 20_000
