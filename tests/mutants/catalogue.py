@@ -1713,11 +1713,11 @@ MUTANTS = (
         "monitoring.notifiers.dispatcher:NoticeDispatcher._deliver",
         "_last_attempted_position",
         "unit/monitoring/notifiers/test_dispatcher.py",
-        "self._last_attempted_position = notice.position; self._unrecorded_ids[notice.id] = None",
+        "self._last_attempted_position = notice.position; self._unrecorded[notice.id] = True",
     ),
     Mutant(
         "a delivery counts only for its own notifier",
-        "cluster.state_machine.apply.outbox:notices_delivered",
+        "cluster.state_machine.apply.outbox:_stop_waiting",
         "_set_waiting",
         "unit/cluster/state_machine/apply/test_outbox.py",
         "_set_waiting(transaction, notice, ()); pass",  # `pass` makes this a statement rather than a condition.

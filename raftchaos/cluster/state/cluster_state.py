@@ -61,7 +61,7 @@ class ClusterState(ExecutionState, frozen=True):
     notices: dict[str, Notice] = field(default_factory=dict)
     """The undelivered notices by ID, oldest first. Their number is limited."""
     notices_dropped: int = 0
-    """The number of undelivered notices that were dropped because `notices` was full."""
+    """The number of undelivered notices that were dropped because `notices` was full, or were abandoned."""
     autopilot: AutopilotState = field(default_factory=AutopilotState)
     cells: dict[CellKey, StoredCell] = field(default_factory=dict)
     """The cells of the result matrix, beginning with the one that ran longest ago. Their size is limited."""

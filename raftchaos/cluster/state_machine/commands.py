@@ -703,6 +703,8 @@ class NoticesDelivered(Command, frozen=True):
 
     notifier: str
     ids: list[str]
+    abandoned_ids: list[str] = field(default_factory=list)
+    """The notifications that the leader has given up delivering to that receiver."""
 
 
 KINDS: dict[str, type[Command]] = {

@@ -9,8 +9,8 @@ ones, and a failing receiver does not block other receivers.
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
-from typing import Final
 
 from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.cluster.state.cluster_state import ClusterState
@@ -19,14 +19,11 @@ from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state_machine.commands import NoticesDelivered, encode
 from raftchaos.common import limits
 from raftchaos.common.counters.interface import Meter
-from raftchaos.common.system.clock import Backoff, Clock
+from raftchaos.common.system.clock import Clock
 from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
+from raftchaos.monitoring.notifiers.retries import RetrySchedule
 from raftchaos.raft.replicated_log import ReplicatedLog
 from raftchaos.suites.report.run_view import run_view
-
-NOTICE_RETRY_DELAY: Final = 1.0
-"""The first delay before a notice is sent again. It doubles after each failed attempt."""
-_MAX_RETRY_DELAY_SECONDS: Final = 60.0
 
 log = logging.getLogger(__name__)
 
@@ -57,15 +54,15 @@ class NoticeDispatcher:
         self._clock = clock
         self._meter = meter
         self._wake = asyncio.Event()
-        self._unrecorded_ids: dict[str, None] = {}
-        """The IDs of the notices that were delivered, but that the replicated state still lists as pending."""
+        self._unrecorded: dict[str, bool] = {}
+        """For each notice that is done but still pending in the state, whether it was delivered or else abandoned."""
         self._proposed_ids: list[str] = []
         """The notice IDs in the `NoticesDelivered` command that was last proposed to the Raft log."""
         self._proposed_at = float("-inf")
         # The `position` of the notice that was tried last: its log index, and its number among the events at that
         # index.
         self._last_attempted_position = (0, 0)
-        self._backoff = Backoff(NOTICE_RETRY_DELAY, _MAX_RETRY_DELAY_SECONDS)
+        self._retries = RetrySchedule()
         replicated.on_applied(self._wake.set)
         replicated.on_change(self._wake.set)
 
@@ -73,17 +70,20 @@ class NoticeDispatcher:
         """Deliver notices until this task is cancelled."""
         while True:
             self._wake.clear()
-            notice = self._next_notice() if self._is_active_leader() else None
+            sendable = self._sendable_notices() if self._is_active_leader() else []
+            notice = self._next_notice(sendable)
             self._record_deliveries(has_more=notice is not None)
             if notice is not None:
                 await self._deliver(notice)
             else:
-                await self._wait_for_work()
+                await self._wait_for_work(sendable)
 
-    async def _wait_for_work(self) -> None:
-        """Wait for a change of state, or until it is time to propose the unrecorded deliveries again."""
+    async def _wait_for_work(self, sendable: list[Notice]) -> None:
+        """Wait for a change of state, for the next retry, or for the time to propose the deliveries again."""
+        due_at = min((self._retries.due_at(notice.id) for notice in sendable), default=math.inf)
+        seconds = min(due_at - self._clock.boot(), limits.PROPOSAL_RETRY_DELAY if self._unrecorded else math.inf)
         try:
-            async with asyncio.timeout(limits.PROPOSAL_RETRY_DELAY if self._unrecorded_ids else None):
+            async with asyncio.timeout(None if seconds == math.inf else max(seconds, 0.0)):
                 await self._wake.wait()
         except TimeoutError:
             return
@@ -93,12 +93,16 @@ class NoticeDispatcher:
         name = self._notifier.name
         return [notice for notice in self._state().notices.values() if name in notice.pending_receivers]
 
-    def _next_notice(self) -> Notice | None:
-        """Return the next notice in round-robin order, so that a failing one does not block the others."""
-        undelivered = [notice for notice in self._pending_notices() if notice.id not in self._unrecorded_ids]
+    def _sendable_notices(self) -> list[Notice]:
+        """Return the notices that are not done, oldest first."""
+        return [notice for notice in self._pending_notices() if notice.id not in self._unrecorded]
+
+    def _next_notice(self, sendable: list[Notice]) -> Notice | None:
+        """Return the next due notice in round-robin order, so that a failing one does not block the others."""
+        now = self._clock.boot()
+        due = [notice for notice in sendable if self._retries.due_at(notice.id) <= now]
         return next(
-            (notice for notice in undelivered if notice.position > self._last_attempted_position),
-            undelivered[0] if undelivered else None,
+            (notice for notice in due if notice.position > self._last_attempted_position), due[0] if due else None
         )
 
     async def _deliver(self, notice: Notice) -> None:
@@ -107,20 +111,23 @@ class NoticeDispatcher:
             await self._notifier.send(notice, self._view_for(notice))
         except DeliveryError as error:
             self._meter.notified(self._notifier.type, "failed")
-            delay = self._backoff.next()
-            log.warning(
-                "the notifier %s could not deliver %s (%s): %s; trying again in %g s",
-                self._notifier.name,
-                notice.id,
-                notice.kind,
-                error,
-                delay,
-            )
-            await asyncio.sleep(delay)
+            self._on_failure(notice, error)
         else:
-            self._backoff.reset()
-            self._unrecorded_ids[notice.id] = None
+            self._retries.record_success()
+            self._unrecorded[notice.id] = True
             self._meter.notified(self._notifier.type, "sent")
+        self._retries.keep_only({pending.id for pending in self._pending_notices()})
+
+    def _on_failure(self, notice: Notice, error: DeliveryError) -> None:
+        now = self._clock.boot()
+        age_seconds = self._clock.wall() - notice.wall_ms / 1000
+        if self._retries.record_failure(notice.id, error, age_seconds=age_seconds, now=now):
+            outlook = f"trying again in {self._retries.due_at(notice.id) - now:.0f} s"
+        else:
+            outlook = "giving up"
+            self._unrecorded[notice.id] = False
+        name = self._notifier.name
+        log.warning("the notifier %s could not deliver %s (%s): %s; %s", name, notice.id, notice.kind, error, outlook)
 
     def _view_for(self, notice: Notice) -> SuiteRunView | None:
         """Return the view of a notice's suite run, or None if it has none or the cluster has dropped that."""
@@ -129,21 +136,23 @@ class NoticeDispatcher:
         return None if run is None else run_view(state, run, notice.wall_ms)
 
     def _record_deliveries(self, *, has_more: bool) -> None:
-        """Propose a Raft command that records the delivered notices.
+        """Propose a Raft command that records the delivered and the abandoned notices.
 
         `has_more` says whether further notices are waiting to be sent. The proposal is rate-limited if `has_more` is
         true, or if the same command was already proposed. Otherwise, it is made immediately.
         """
-        if not self._unrecorded_ids:
+        if not self._unrecorded:
             return
         pending_ids = {notice.id for notice in self._pending_notices()}
-        self._unrecorded_ids = {notice_id: None for notice_id in self._unrecorded_ids if notice_id in pending_ids}
+        self._unrecorded = {key: was_delivered for key, was_delivered in self._unrecorded.items() if key in pending_ids}
         now = self._clock.boot()
-        is_repeat = self._proposed_ids == list(self._unrecorded_ids)
+        is_repeat = self._proposed_ids == list(self._unrecorded)
         min_interval = limits.PROPOSAL_RETRY_DELAY if has_more or is_repeat else 0.0
-        if not self._unrecorded_ids or now - self._proposed_at < min_interval or not self._is_active_leader():
+        if not self._unrecorded or now - self._proposed_at < min_interval or not self._is_active_leader():
             return
-        command = encode(NoticesDelivered(self._notifier.name, list(self._unrecorded_ids)))
+        delivered = [key for key, was_delivered in self._unrecorded.items() if was_delivered]
+        abandoned = [key for key, was_delivered in self._unrecorded.items() if not was_delivered]
+        command = encode(NoticesDelivered(self._notifier.name, delivered, abandoned))
         if self._log.propose_as_leader(self._request_ids.next(), command, self._log.status().term):
-            self._proposed_ids = list(self._unrecorded_ids)
+            self._proposed_ids = list(self._unrecorded)
             self._proposed_at = now

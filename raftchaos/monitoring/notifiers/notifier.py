@@ -5,6 +5,7 @@ here because they run in a sandboxed process, so the receiver's untrusted respon
 """
 
 from collections.abc import Awaitable, Callable
+from http import HTTPStatus
 from typing import Final
 from urllib.parse import urlsplit
 from urllib.request import getproxies, proxy_bypass
@@ -20,7 +21,7 @@ from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.files import absolute_path, read_regular_file
 from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.measurements.probe_failure_text import describe_failure
-from raftchaos.measurements.probe_failures import ProbeFailure, UnexpectedStatus
+from raftchaos.measurements.probe_failures import UnexpectedStatus
 from raftchaos.monitoring.notifiers.config import SLACK, URL_RULE, NotifierSettings, is_secure_url
 from raftchaos.monitoring.notifiers.payloads import (
     ID_HEADER,
@@ -31,15 +32,17 @@ from raftchaos.monitoring.notifiers.payloads import (
     webhook_body,
 )
 from raftchaos.probes.catalog import http
+from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.spec.resolved import ResolvedProbe
 
 NOTICE_TIMEOUT: Final = 10.0
 """The time for one attempt to deliver a notice."""
 _MIN_SECRET_BYTES: Final = 16
 _MAX_SECRET_BYTES: Final = 4 * 1024
+_TEMPORARY_CLIENT_ERRORS: Final = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_EARLY, HTTPStatus.TOO_MANY_REQUESTS)
 
-RunProbe = Callable[[ResolvedProbe], Awaitable[ProbeFailure | None]]
-"""Runs a probe once in the sandbox and returns its failure, or None if it passed."""
+RunProbe = Callable[[ResolvedProbe], Awaitable[ProbeResult]]
+"""Runs a probe once in the sandbox."""
 
 
 class DeliveryError(Exception):
@@ -47,6 +50,20 @@ class DeliveryError(Exception):
 
     The exception's message never contains a secret.
     """
+
+    def __init__(self, message: str, status: int | None, retry_after_seconds: float | None) -> None:
+        super().__init__(message)
+        self.status = status
+        """The status of the response, or None if there was none."""
+        self.retry_after_seconds = retry_after_seconds
+        """The pause that the response has asked for."""
+
+    @property
+    def is_rejection(self) -> bool:
+        """Whether the same request is expected to fail again, as for a revoked URL or an archived channel."""
+        if self.status is None or self.status in _TEMPORARY_CLIENT_ERRORS:
+            return False
+        return self.status < HTTPStatus.INTERNAL_SERVER_ERROR
 
 
 class Notifier:
@@ -93,13 +110,16 @@ class Notifier:
         request = {"url": self._url, "method": "POST", "headers": headers, "body": body.decode()}
         if proxy := _proxy_for(self._url):
             request["proxyUrl"] = proxy
-        failure = await self._run_probe(
+        result = await self._run_probe(
             ResolvedProbe(self.name, http.PROBE.type, request, {"status": ["2xx"]}, timeout_seconds=NOTICE_TIMEOUT)
         )
-        if isinstance(failure, UnexpectedStatus) and failure.redirect is not None:
-            failure = replace(failure, redirect=None)  # The HTTP redirect may reveal the receiver's secret URL.
+        failure = result.failure
+        status = None
+        if isinstance(failure, UnexpectedStatus):
+            status = failure.actual
+            failure = replace(failure, redirect=None)  # An HTTP redirect may reveal the receiver's secret URL.
         if failure is not None:
-            raise DeliveryError(describe_failure(failure))
+            raise DeliveryError(describe_failure(failure), status, result.retry_after_seconds)
 
 
 def _has_ended_well(notice: Notice) -> bool:

@@ -100,7 +100,7 @@ def slack_body(cluster: str, notice: Notice, view: SuiteRunView | None = None) -
 
 
 def _first_that_fits(payloads: Iterable[dict[str, Any]], shortest: dict[str, Any]) -> bytes:
-    """Encode the first payload that the sending probe accepts. A longer one would be tried again without end."""
+    """Encode the first payload that the sending probe accepts. A longer one could never be delivered."""
     return next((body for body in map(_encode, payloads) if len(body) <= MAX_BODY_CHARS), _encode(shortest))
 
 

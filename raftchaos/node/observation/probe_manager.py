@@ -23,7 +23,7 @@ from raftchaos.common.runs import RunId
 from raftchaos.common.system.clock import Clock
 from raftchaos.faults.observation.observer import ObservationResult
 from raftchaos.faults.selection.resolver import ServiceResolver
-from raftchaos.measurements.probe_failures import ProbeFailure, ProbeProcessUnresponsive
+from raftchaos.measurements.probe_failures import ProbeProcessUnresponsive
 from raftchaos.monitoring.live_events import LiveEvents
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.node.agent.hooks import HookRunner
@@ -73,10 +73,6 @@ class ProbeMultiplexer:
         self._set_all_probes(
             {key: probe for owner_probes in self._probes_by_owner.values() for key, probe in owner_probes.items()}
         )
-
-    async def run_once(self, probe: ResolvedProbe) -> ProbeFailure | None:
-        """Run a probe once and return its failure, or None if it passed."""
-        return (await self.check_once(probe)).failure
 
     async def check_once(self, probe: ResolvedProbe) -> ProbeResult:
         """Run a probe once and return its whole result."""

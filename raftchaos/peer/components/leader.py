@@ -54,7 +54,7 @@ def build_leader(core: PeerCore, node: NodeComponents) -> LeaderComponents:
         leader=loop,
         clock=core.clock,
         counts=core.counts,
-        run_probe=node.monitoring.probe_multiplexer.run_once,
+        run_probe=node.monitoring.probe_multiplexer.check_once,
     )
     resolve_pods = node.submissions.resolve_pods
     ask_for_warnings = partial(survey_cluster, context, node.health.own_warnings, node.health.reports)

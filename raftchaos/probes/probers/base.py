@@ -26,6 +26,8 @@ class Prober(ABC):
     """The number that the last check measured, if the probe type measures one."""
     metric_reading: MetricReading | None = None
     """The times that the last check describes, if the probe type reads metrics, which describe the past."""
+    retry_after_seconds: float | None = None
+    """The pause that the service asked for when the last check failed, if the probe type speaks HTTP."""
 
     async def prepare(self, timeout_seconds: float) -> None:
         """Do the work before a check that does not count toward its latency. Raises ProbeUnavailableError.

@@ -15,7 +15,7 @@ from raftchaos.measurements.probe_failures import (
 from raftchaos.probes.access.cpu_limit import call_with_cpu_limit
 from raftchaos.probes.access.interface import ProbeAccess
 from raftchaos.probes.catalog.http import HttpExpected, HttpParameters
-from raftchaos.probes.http.response import HttpResponse
+from raftchaos.probes.http.response import HttpResponse, retry_after_seconds
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.http.sequence import ExpectationCheck
 from raftchaos.probes.http.service_client import fetch_secrets
@@ -47,6 +47,8 @@ class HttpProber(Prober):
         check = ExpectationCheck(self.response_checker, len(self._session.plan.requests), self._expect)
         failure = await self._iteration.run(check)
         sequence = self._iteration.sequence
+        if failure is not None:
+            self.retry_after_seconds = retry_after_seconds(sequence.response)
         json_path = self._expect.body and self._expect.body.json_path
         if json_path and sequence.response is not None and sequence.is_at_last_request:
             self.measured_value = call_with_cpu_limit(number_at, json_path, sequence.response)

@@ -102,6 +102,8 @@ class ProbeResult(Record, frozen=True):
     """Whether this was an extra check between the regular ones (see `raftchaos.probes.spec.check_schedule`)."""
     metric_reading: MetricReading | None = None
     """For a query of metrics, the times that its value describes, if they are known."""
+    retry_after_seconds: Finite | None = None
+    """The pause that the response to a failed HTTP probe has asked for."""
 
     @property
     def outcome(self) -> CheckOutcome:

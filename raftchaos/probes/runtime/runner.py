@@ -148,6 +148,7 @@ async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> Prob
     started_at = time.monotonic()
     prober.measured_value = None
     prober.metric_reading = None
+    prober.retry_after_seconds = None
     prober.key = key
     try:
         await prober.prepare(probe.timeout_seconds)
@@ -176,6 +177,7 @@ async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> Prob
         response_shapes=shapes or None,
         period=period,
         metric_reading=prober.metric_reading,
+        retry_after_seconds=prober.retry_after_seconds,
     )
 
 

@@ -11,8 +11,8 @@ from typing import Any, Self
 
 from aiohttp import web
 
-from raftchaos.measurements.probe_failures import ProbeFailure
 from raftchaos.probes.access.interface import ProbePolicy
+from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.runtime.runner import create_prober, run_probe_once
 from raftchaos.probes.spec.resolved import ResolvedProbe
 
@@ -69,9 +69,9 @@ class NotificationReceiver:
         return [json.loads(data) for _, data in self.got]
 
 
-async def run_probe(probe: ResolvedProbe) -> ProbeFailure | None:
+async def run_probe(probe: ResolvedProbe) -> ProbeResult:
     """Run a probe in the test's process. A real peer runs it in an unprivileged process."""
-    return (await run_probe_once("", probe, create_prober(probe, ProbePolicy()))).failure
+    return await run_probe_once("", probe, create_prober(probe, ProbePolicy()))
 
 
 def secret_file(folder: Path, text: str, name: str = "secret") -> str:

@@ -65,16 +65,21 @@ def drop_unknown_receivers(transaction: Transaction) -> None:
 
 
 def notices_delivered(transaction: Transaction, command: NoticesDelivered) -> CommandResult:
-    """Record that a receiver got these notices, and remove each notice that has reached all receivers."""
-    delivered_count = 0
-    for notice_id in command.ids[: limits.MAX_PENDING_NOTICES]:
-        notice = transaction.notices.get(notice_id)
-        if notice is not None and command.notifier in notice.pending_receivers:
-            _set_waiting(
-                transaction, notice, tuple(name for name in notice.pending_receivers if name != command.notifier)
-            )
-            delivered_count += 1
+    """Record which notices a receiver got or will never get, and remove each notice for which no receiver is left."""
+    delivered_count = _stop_waiting(transaction, command.notifier, command.ids)
+    transaction.notices_dropped += _stop_waiting(transaction, command.notifier, command.abandoned_ids)
     return ok(delivered=delivered_count)
+
+
+def _stop_waiting(transaction: Transaction, receiver: str, notice_ids: list[str]) -> int:
+    """Remove a receiver from these notices, and return how many of them were pending for it."""
+    pending_count = 0
+    for notice_id in notice_ids[: limits.MAX_PENDING_NOTICES]:
+        notice = transaction.notices.get(notice_id)
+        if notice is not None and receiver in notice.pending_receivers:
+            _set_waiting(transaction, notice, tuple(name for name in notice.pending_receivers if name != receiver))
+            pending_count += 1
+    return pending_count
 
 
 def _set_waiting(transaction: Transaction, notice: Notice, waiting: tuple[str, ...]) -> None:

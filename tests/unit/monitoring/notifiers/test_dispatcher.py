@@ -1,8 +1,10 @@
 """Tests of `NoticeDispatcher`: at-least-once delivery under a stable ID across failovers, and isolated receivers."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from email.utils import formatdate
 from pathlib import Path
 from typing import Any
 
@@ -193,7 +195,7 @@ async def test_notices_from_a_period_without_a_leader_are_sent_by_the_next_leade
 async def test_a_failed_notice_is_retried_without_blocking_later_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raftchaos.monitoring.notifiers.dispatcher.NOTICE_RETRY_DELAY", 0.05)
+    monkeypatch.setattr("raftchaos.monitoring.notifiers.retries.NOTICE_RETRY_DELAY", 0.05)
     failing = True
 
     async def answer(body: dict[str, Any]) -> web.StreamResponse:
@@ -244,3 +246,54 @@ async def test_a_command_that_was_lost_is_proposed_again(tmp_path: Path, monkeyp
         cluster.halt()
         await cluster.wait_until_delivered()
         assert (len(receiver.got), lost) == (1, 3)
+
+
+@pytest.mark.parametrize("form", ["seconds", "date"])
+async def test_a_receiver_gets_nothing_during_the_pause_that_it_asks_for(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, form: str
+) -> None:
+    monkeypatch.setattr("raftchaos.monitoring.notifiers.retries.NOTICE_RETRY_DELAY", 0.01)
+    arrivals: list[float] = []
+
+    async def answer(body: dict[str, Any]) -> web.StreamResponse:
+        arrivals.append(time.time())
+        # A date has whole seconds, so this one is one to two seconds away.
+        pause = "1" if form == "seconds" else formatdate(arrivals[0] + 2, usegmt=True)
+        return web.Response(status=429, headers={"Retry-After": pause}) if len(arrivals) == 1 else web.Response()
+
+    receiver = NotificationReceiver(answer)
+    async with cluster_with(tmp_path, pager=receiver) as cluster:
+        cluster.halt(2)
+        await cluster.wait_until_delivered()
+    assert sorted(body["reason"] for body in receiver.bodies[1:]) == ["1", "2"]
+    assert arrivals[1] - arrivals[0] >= 0.99
+
+
+async def test_a_rejected_notice_is_abandoned_and_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftchaos.monitoring.notifiers.retries.REJECTION_DELAYS_SECONDS", (0.01, 0.01))
+
+    async def answer(body: dict[str, Any]) -> web.StreamResponse:
+        return web.Response(status=410, text="channel_is_archived")
+
+    archived = NotificationReceiver(answer)
+    healthy = NotificationReceiver()
+    async with cluster_with(tmp_path, chat=archived, pager=healthy) as cluster:
+        cluster.halt()
+        await cluster.wait_until_delivered()
+        assert (len(archived.got), len(healthy.got)) == (3, 1)
+        assert cluster.peers["b"].machine.state.notices_dropped == 1
+
+
+async def test_a_new_notice_does_not_wait_for_the_retry_of_another(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftchaos.monitoring.notifiers.retries.NOTICE_RETRY_DELAY", 60)
+
+    async def answer(body: dict[str, Any]) -> web.StreamResponse:
+        return web.Response(status=500 if body["reason"] == "1" else 200)
+
+    receiver = NotificationReceiver(answer)
+    async with cluster_with(tmp_path, pager=receiver) as cluster:
+        cluster.halt(2)
+        await until(cluster.delivery_commands)
+        assert [notice.reason for notice in cluster.peers["a"].machine.state.notices.values()] == ["1"]
