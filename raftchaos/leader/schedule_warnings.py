@@ -1,7 +1,7 @@
 """Decides whether a warning that concerns its experiment keeps a due schedule from starting a task.
 
 Nobody watches a scheduled experiment start, so it must not add a fault to a service that is already in trouble.
-Warnings are not replicated. The nodes report them to the leader, and only the outcome enters the log.
+The leader judges by the reports of the nodes, and only the outcome enters the log.
 
 Only the experiment's targets and the objectives of its steady state count. One stale objective would otherwise stop
 every schedule.

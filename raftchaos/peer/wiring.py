@@ -101,6 +101,7 @@ class Peer:
                 self.node.member.state_comparison.run(),
                 self.node.health.readiness.run(),
                 self.node.health.reports.run(),
+                self.node.health.warning_reporter.run(),
                 self.node.health.drift_checker.run(self.core.context.activity),
                 self.leader.reporting.run(),
                 keep_address_book(self.core.settings, self.core.context),

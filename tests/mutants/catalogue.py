@@ -1723,6 +1723,13 @@ MUTANTS = (
         "_set_waiting(transaction, notice, ()); pass",  # `pass` makes this a statement rather than a condition.
     ),
     Mutant(
+        "each change of a warning is announced once",
+        "cluster.state_machine.apply.open_warnings:_record",
+        "needs_announcement",
+        "unit/cluster/state_machine/apply/test_open_warnings.py",
+        "True",
+    ),
+    Mutant(
         "the audit trail records only the commands of callers",
         "cluster.state_machine.machine:ReplicatedState._execute",
         "caller",

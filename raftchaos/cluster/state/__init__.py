@@ -15,6 +15,7 @@ point in time are milliseconds since the Unix epoch.
 - `task_summary` is what remains of a finished task, and `secrets` makes the public form of an unfinished one.
 - `cells` has the latest results of the cells of the result matrix, and `damage` what a task has left broken.
 - `access` has the tokens and CAs, `objectives` the objectives, and `notices` the undelivered notifications.
+- `open_warnings` has the warnings that have begun and have not ended.
 - `autopilot` has the autopilot's settings, its latest changes, and the nodes that it has removed.
 - `results` defines the result of a command, and `dedup` keeps the latest ones, so that a retry is harmless.
 """

@@ -13,6 +13,7 @@ from raftchaos.cluster.state.cells import CellKey, StoredCell
 from raftchaos.cluster.state.execution import ExecutionState
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
+from raftchaos.cluster.state.open_warnings import OpenWarning
 from raftchaos.cluster.state.suite_runs import SuiteRun
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.schedules import Freeze, Schedule
@@ -62,6 +63,8 @@ class ClusterState(ExecutionState, frozen=True):
     """The undelivered notices by ID, oldest first. Their number is limited."""
     notices_dropped: int = 0
     """The number of undelivered notices that were dropped because `notices` was full, or were abandoned."""
+    open_warnings: dict[str, OpenWarning] = field(default_factory=dict)
+    """The warnings by key. Those of hosts are recorded only if there is a receiver of notices."""
     autopilot: AutopilotState = field(default_factory=AutopilotState)
     cells: dict[CellKey, StoredCell] = field(default_factory=dict)
     """The cells of the result matrix, beginning with the one that ran longest ago. Their size is limited."""

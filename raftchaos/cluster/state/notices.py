@@ -5,6 +5,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
 from raftchaos.common.records.record import Count, Record
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.reasons.explanation import Explanation
@@ -20,6 +21,10 @@ class NoticeKind(StrEnum):
     VERDICT = "verdict"
     """A task has ended."""
     SUITE_RUN_ENDED = "suiteRunEnded"
+    WARNING_BEGAN = "warningBegan"
+    WARNING_URGENT = "warningUrgent"
+    """A warning that began early has become urgent."""
+    WARNING_ENDED = "warningEnded"
 
 
 class EndedSuiteRun(Record, frozen=True):
@@ -37,6 +42,7 @@ class Notice(Record, frozen=True):
     id: Annotated[str, Meta(pattern=r"^\d+-\d+$")]
     """The event's ID as "INDEX-NUMBER": the index of its log entry, and its number among that entry's events.
 
+    A warning has no event, so its notice takes the next free number.
     The ID does not change when the leader does.
     """
     kind: str
@@ -47,7 +53,7 @@ class Notice(Record, frozen=True):
     run: str
     node: str
     status: str
-    """The new status of the run or task, or empty for a halt and for a suite run."""
+    """The new status of the run or task, or empty for other notices."""
     verdict: str
     reason: str
     """The reason for a halt, or the error of a failed revert. Empty for a verdict."""
@@ -63,6 +69,9 @@ class Notice(Record, frozen=True):
     None if every fault was reverted or dismissed, and for notices other than verdicts.
     """
     suite_run: EndedSuiteRun | None = None
+    warning: WordedWarning | None = None
+    end_cause: EndCause | None = None
+    """Why `warning` has ended, if it has."""
 
     @property
     def position(self) -> tuple[int, int]:

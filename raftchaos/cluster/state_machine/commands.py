@@ -27,6 +27,7 @@ from raftchaos.cluster.state.cells import CellHistory
 from raftchaos.cluster.state.damage import TaskDamage
 from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation
 from raftchaos.cluster.state.objectives import ObjectiveAccess
+from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
 from raftchaos.cluster.state.redirects import SwitchOutcome
 from raftchaos.cluster.state.runs import Survival
 from raftchaos.cluster.state.suite_runs import (
@@ -610,6 +611,16 @@ class ReportObjectiveAccess(Command, frozen=True):
     node: str
     incarnation: Count
     reports: list[ObjectiveAccess]
+
+
+class ReportWarnings(Command, frozen=True):
+    """Report the warnings of a node's host and objectives that have begun, changed or ended. Repeating it is safe."""
+
+    node: str
+    incarnation: Count
+    changed: list[WordedWarning]
+    ended: dict[str, EndCause]
+    """The cause of each end, by the key of its warning."""
 
 
 class Halt(Command, frozen=True):

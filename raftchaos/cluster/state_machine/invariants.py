@@ -12,6 +12,7 @@ from itertools import product
 from raftchaos.cluster.admission.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.objectives import MAX_CANDIDATES, is_live
+from raftchaos.cluster.state.open_warnings import MAX_OPEN_WARNINGS
 from raftchaos.cluster.state.progress import Progress, slot_of
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.runs import ANY_NODE, Run
@@ -251,6 +252,7 @@ def _check_sizes(state: ClusterState) -> Iterator[str]:
         ("finished tasks", len(state.finished_tasks), limits.MAX_FINISHED_TASKS),
         ("forgotten tasks", len(state.retired_task_hashes), limits.MAX_RETIRED_TASK_IDS),
         ("objectives", len(state.objectives), limits.MAX_CLUSTER_OBJECTIVES),
+        ("open warnings", len(state.open_warnings), MAX_OPEN_WARNINGS),
         ("suites", len(state.suites), MAX_SUITES),
         ("unfinished suite runs", len(state.suite_runs), MAX_UNFINISHED_SUITE_RUNS),
         ("finished suite runs", len(state.finished_suite_runs), MAX_FINISHED_SUITE_RUNS),

@@ -20,6 +20,7 @@ from raftchaos.cluster.state.damage import StoredDamage
 from raftchaos.cluster.state.dedup import CachedResult, ResultCache
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
+from raftchaos.cluster.state.open_warnings import OpenWarning
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.runs import Run, UnrevertedRun
 from raftchaos.cluster.state.suite_runs import SuiteRun
@@ -126,6 +127,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     suite_runs: tuple[SuiteRun, ...] = ()
     finished_suite_runs: tuple[SuiteRun, ...] = ()
     judged_cells: tuple[tuple[str, bytes], ...] = ()
+    open_warnings: tuple[OpenWarning, ...] = ()
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -162,6 +164,7 @@ def pack(snapshot: Snapshot) -> bytes:
             ),
             notices=tuple(state.notices.values()),
             notices_dropped=state.notices_dropped,
+            open_warnings=_values_sorted_by_key(state.open_warnings),
             last_audited_index=snapshot.last_audited_index,
             wall_ms=snapshot.wall_ms,
             schedules=_values_sorted_by_key(state.schedules),
@@ -258,6 +261,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         ),
         notices=_index_by("id", stored.notices),
         notices_dropped=stored.notices_dropped,
+        open_warnings=_index_by("key", stored.open_warnings),
         schedules=_index_by("name", stored.schedules),
         freezes=_index_by("id", stored.freezes),
         objectives=_index_by("name", stored.objectives),

@@ -7,6 +7,6 @@ of leader. Receivers can recognize a repeated notice by its ID.
 - `retries` decides when a notice that has failed is sent again, and when it is abandoned.
 - `notifier` makes a single delivery attempt. The HTTP request runs in the sandboxed process that also runs probes.
 - `payloads` builds the request bodies and the signature of a webhook request.
-- `suite_payloads` says what those bodies have of a suite run.
+- `suite_payloads` and `warning_payloads` say what those bodies have of a suite run and of a warning.
 - `config` declares the receivers in a peer's configuration file.
 """

@@ -5,8 +5,9 @@
       - {name: chat, type: slack, url-file: /etc/raftchaos/chat.url}
 
 With `only: failures`, a receiver is not notified of suite runs that passed, or of tasks whose verdict is `passed` or
-`observed`, unless their faults may still be active. A Slack URL is a secret, so it is read from a file, as is a
-webhook's secret key. Both files are read at startup.
+`observed`, unless their faults may still be active. It still hears of warnings.
+
+A Slack URL is a secret, so it is read from a file, as is a webhook's secret key. Both files are read at startup.
 """
 
 import re

@@ -3,8 +3,8 @@
 A *notifier* is the client that sends to one receiver.
 
 Delivery is at least once: a notice is sent first, and a command in the Raft log then records the delivery. If the
-leader dies in between, its successor sends the notice again with the same ID. A failing notice does not block later
-ones, and a failing receiver does not block other receivers.
+leader dies in between, its successor sends the notice again with the same ID. A failing notice blocks only later
+ones about the same warning, and a failing receiver does not block other receivers.
 """
 
 import asyncio
@@ -94,8 +94,15 @@ class NoticeDispatcher:
         return [notice for notice in self._state().notices.values() if name in notice.pending_receivers]
 
     def _sendable_notices(self) -> list[Notice]:
-        """Return the notices that are not done, oldest first."""
-        return [notice for notice in self._pending_notices() if notice.id not in self._unrecorded]
+        """Return the notices that are not done, oldest first.
+
+        Of the notices about one warning, only the oldest is returned, so that an end never overtakes its beginning.
+        """
+        oldest_by_subject: dict[str, Notice] = {}
+        for notice in self._pending_notices():
+            if notice.id not in self._unrecorded:
+                oldest_by_subject.setdefault(notice.id if notice.warning is None else notice.warning.report.key, notice)
+        return list(oldest_by_subject.values())
 
     def _next_notice(self, sendable: list[Notice]) -> Notice | None:
         """Return the next due notice in round-robin order, so that a failing one does not block the others."""

@@ -18,6 +18,7 @@ from raftchaos.common.errors import RevertFailed
 from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.common.schema.values import MAX_BODY_CHARS
 from raftchaos.monitoring.notifiers.suite_payloads import describe_run, run_fields, summary_lines
+from raftchaos.monitoring.notifiers.warning_payloads import describe_warning, warning_fields
 from raftchaos.verdicts.wording.sentences import describe_explanation
 
 ID_HEADER: Final = "Raftchaos-Id"
@@ -34,6 +35,8 @@ def global_notice_id(cluster: str, notice: Notice) -> str:
 
 def describe_notice(notice: Notice, view: SuiteRunView | None = None) -> str:
     """Return a one-line description of a notice. `view` is that of its suite run, if that is kept."""
+    if notice.warning is not None:
+        return describe_warning(notice.kind, notice.warning, notice.end_cause)
     reason = notice.reason or describe_explanation(notice.explanation, plain=True)
     reason_suffix = f": {reason}" if reason else ""
     actor_suffix = f" by {notice.caller_name}" if notice.caller_name else ""
@@ -78,6 +81,8 @@ def webhook_body(cluster: str, notice: Notice, view: SuiteRunView | None = None)
         "by": notice.caller_name,
         "revertUnconfirmed": notice.kind == NoticeKind.REVERT_FAILED or notice.unconfirmed_nodes is not None,
     }
+    if notice.warning is not None:
+        payload["warning"] = warning_fields(cluster, notice.warning, notice.end_cause)
     run = notice.suite_run
     if run is None:
         return _encode(payload)
@@ -93,9 +98,12 @@ def slack_body(cluster: str, notice: Notice, view: SuiteRunView | None = None) -
         text = "\n".join([describe_notice(notice, view), *lines])
         for character, escape in _SLACK_ESCAPES:
             text = text.replace(character, escape)
-        return {"text": f"{text}\n`{global_notice_id(cluster, notice)}`"}
+        # Without Slack's markup, the asterisks and underscores in a name or a label stay as they are.
+        return {"text": f"{text}\n{global_notice_id(cluster, notice)}", "mrkdwn": False}
 
     summaries = [] if view is None else [summary_lines(view, max_items) for max_items in _LIST_LENGTHS]
+    if notice.warning is not None and notice.warning.recommendation:
+        summaries = [[notice.warning.recommendation]]
     return _first_that_fits(map(payload_with, summaries), payload_with(()))
 
 

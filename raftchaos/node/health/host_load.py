@@ -96,6 +96,11 @@ class HostLoadMonitor:
         self._clock = clock
         self._on_reading = on_reading
         self._slowdowns = deque([1.0], maxlen=_RECENT_READINGS)
+        self._tick_listeners: list[Callable[[], None]] = []
+
+    def on_tick(self, listener: Callable[[], None]) -> None:
+        """Call `listener` after each reading, so that it needs no timer that would wake an idle peer more often."""
+        self._tick_listeners.append(listener)
 
     @property
     def recent_slowdown(self) -> float:
@@ -114,3 +119,5 @@ class HostLoadMonitor:
             slowdown = meter.read(elapsed_seconds)
             self._slowdowns.append(slowdown)
             self._on_reading(HostLoad(slowdown, loop_lag_ms))
+            for listener in self._tick_listeners:
+                listener()

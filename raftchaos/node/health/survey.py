@@ -2,6 +2,9 @@
 
 The other nodes are not asked: the survey consists of what they have reported (`raftchaos.node.health.reports`).
 An insight may be minutes old, so its sentences are made again, with times that count from the present.
+
+While an objective waits for its first analysis after a failover or a restart, its last warnings are taken from the
+replicated state.
 """
 
 import math
@@ -13,16 +16,20 @@ from msgspec.structs import replace
 from raftchaos.analytics.insights.wording import worded_for
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
 from raftchaos.analytics.results.views import (
+    IMMINENT_SECONDS,
     LISTED_NEXT_LIMITS,
+    InsightStatus,
     InsightWarning,
     NextLimit,
     NodeWarnings,
+    NoInsightReason,
     ObjectiveSummary,
     UncheckedCause,
     UncheckedNode,
 )
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.objectives import StoredObjective
+from raftchaos.cluster.state.open_warnings import OpenWarning
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.node.context import PeerContext
 from raftchaos.node.health.own_warnings import (
@@ -32,6 +39,7 @@ from raftchaos.node.health.own_warnings import (
 )
 from raftchaos.node.health.reports import HealthReports, ReportedWarnings
 from raftchaos.raft.quorum import Quorum
+from raftchaos.reports.text import format_duration
 
 
 @dataclass
@@ -44,20 +52,25 @@ class Survey:
     """The age of each other node's report, in seconds."""
     unchecked_objectives: list[ObjectiveSummary] = field(default_factory=list)
     """The objectives that have a limit, and could be beyond it without a warning."""
+    last_warnings: list[InsightWarning] = field(default_factory=list)
+    """The last warnings of the objectives that their present nodes have yet to analyze."""
 
     @property
     def warnings(self) -> tuple[InsightWarning, ...]:
         """The warnings of all nodes, most urgent first."""
-        warnings = (
+        warnings = [
             InsightWarning.of(worded_for(insight, answer.now), answer.node, answer.now)
             for answer in self.answers
             for insight in answer.warnings[:MAX_WARNINGS_PER_NODE]
-        )
-        return tuple(
-            sorted(
-                warnings, key=lambda warning: (warning_urgency(warning.status, warning.seconds_to_limit), warning.node)
-            )
-        )
+        ]
+        # An objective shows only its worst series of each status, and a current result takes precedence.
+        shown_groups = {(warning.objective, warning.status) for warning in warnings}
+        shown_metrics = {warning.metric for warning in warnings if warning.objective is not None}
+        for warning in sorted(self.last_warnings, key=_warning_order):
+            if (warning.objective, warning.status) not in shown_groups and warning.metric not in shown_metrics:
+                shown_groups.add((warning.objective, warning.status))
+                warnings.append(warning)
+        return tuple(sorted(warnings, key=_warning_order))
 
     @property
     def next_limits(self) -> tuple[NextLimit, ...]:
@@ -113,6 +126,10 @@ class Survey:
         return tuple(sorted(summaries, key=_objective_urgency))
 
 
+def _warning_order(warning: InsightWarning) -> tuple[tuple[int, float], str]:
+    return warning_urgency(warning.status, warning.seconds_to_limit), warning.node
+
+
 def _objective_urgency(summary: ObjectiveSummary) -> tuple[bool, bool, float, str]:
     seconds = None if summary.worst is None else summary.worst.seconds_to_limit(summary.worst.made_at)
     return not summary.warning_count, not summary.is_unknown, math.inf if seconds is None else seconds, summary.name
@@ -152,7 +169,43 @@ def build_survey(
         stored for stored in state.objectives.values() if stored.objective.has_limit and stored.node not in left_out
     )
     survey.unchecked_objectives = [summary for summary in summaries if summary.is_unchecked]
+    unanalyzed = {summary.name for summary in summaries if _awaits_analysis(summary)}
+    survey.last_warnings = [
+        _last_warning(known, own.now)
+        for known in state.open_warnings.values()
+        if known.report.objective in unanalyzed and known.report.is_present
+    ]
     return survey
+
+
+def _awaits_analysis(summary: ObjectiveSummary) -> bool:
+    return not summary.series_count or NoInsightReason.MODEL_PENDING in summary.unknown_counts
+
+
+def _last_warning(known: OpenWarning, now: float) -> InsightWarning:
+    """Return the warning for a record in the replicated state, with times that count from `now`."""
+    report = known.report
+    seconds_left = None if report.limit_ms is None else max(0.0, report.limit_ms / 1000 - now)
+    if report.is_breach:
+        seconds_left = 0.0
+        summary = f"Act now: {report.label} was beyond its limit at its last analysis."
+    elif seconds_left is None:
+        summary = f"Act soon: {report.label} was approaching its limit at its last analysis."
+    elif seconds_left == 0:
+        summary = f"Act soon: {report.label} was expected to reach its limit by now."
+    else:
+        summary = f"Act soon: {report.label} is expected to reach its limit in {format_duration(seconds_left)}."
+    return InsightWarning(
+        node=report.node,
+        metric=report.metric,
+        objective=report.objective,
+        status=InsightStatus.BREACHED if report.is_breach else InsightStatus.APPROACHING,
+        age_seconds=round(max(0.0, now - known.reported_ms / 1000)),
+        summary=summary,
+        recommendation="This is the objective's last warning. It stays until a node has analyzed the objective again.",
+        seconds_to_limit=seconds_left,
+        is_imminent=seconds_left is None or seconds_left <= IMMINENT_SECONDS,
+    )
 
 
 def _as_of_now(report: ReportedWarnings) -> NodeWarnings:

@@ -28,6 +28,7 @@ from raftchaos.node.health.own_warnings import OwnWarnings
 from raftchaos.node.health.processes import PeerProcesses
 from raftchaos.node.health.readiness import ReadinessMonitor, raise_if_disk_full
 from raftchaos.node.health.reports import HealthReports
+from raftchaos.node.health.warning_reporter import WarningReporter
 from raftchaos.node.joining.join import advertised_address
 from raftchaos.node.joining.rejoin import Rejoiner, ask_to_rejoin
 from raftchaos.node.kubernetes.duties import KubernetesDuties
@@ -90,6 +91,7 @@ class HealthComponents:
     drift_checker: DriftChecker
     own_warnings: OwnWarnings
     reports: HealthReports
+    warning_reporter: WarningReporter
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,12 +270,15 @@ def _build_health(
         collection_states=monitoring.collector.states,
         wall_clock=core.clock.wall,
     )
+    warning_reporter = WarningReporter(context, monitoring.analyst)
+    monitoring.host_load.on_tick(warning_reporter.check)
     return HealthComponents(
         processes=processes,
         readiness=readiness,
         drift_checker=DriftChecker(data_plane.executor, runs.lease_renewer.has_lease),
         own_warnings=own_warnings,
         reports=HealthReports(context, own_warnings.current),
+        warning_reporter=warning_reporter,
     )
 
 

@@ -93,8 +93,10 @@ def test_a_filling_disk_is_announced_and_its_alert_survives_its_peer(
 
         victim.kill()
         killed_at = time.time()
-        (warning,) = wait_for(f"announced without the {role}", lambda: warnings_about(asked, "disks"))
-        assert warning["node"] != victim.name
+        (warning,) = wait_for(
+            f"analyzed without the {role}",
+            lambda: [warning for warning in warnings_about(asked, "disks") if warning["node"] != victim.name],
+        )
         assert warning["secondsToLimit"] == pytest.approx(3 * DAY, rel=0.15)
         successor = f"127.0.0.1:{cluster[warning['node']].api}"
         exported = f'raftchaos_limit_warning{{objective="disks", instance="{successor}"}} offset {2 * SCRAPE_SECONDS}s'

@@ -5,12 +5,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.views import Crossing, InsightStatus, NodeWarnings, UncheckedCause
+from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis
+from raftchaos.analytics.results.views import Crossing, InsightStatus, NodeWarnings, NoInsightReason, UncheckedCause
+from raftchaos.analytics.spec.objective import ObjectiveKind
 from raftchaos.cli.mcp.server import Tools
-from raftchaos.cluster.state_machine.commands import NodeFailed
+from raftchaos.cluster.state_machine.commands import NodeFailed, ReportWarnings
 from raftchaos.node.health.survey import Survey
 from tests.support.analytics.insights import WARNING, filling_disk
+from tests.support.core.warning_reports import disk_warning
 from tests.support.fakes.fake_peer import TERM, ReportingAnalyst, ServedPeers
+from tests.support.sample_objectives import objective
 
 
 async def test_a_warning_of_another_node_is_shown_and_makes_starting_unsafe(served: ServedPeers) -> None:
@@ -109,3 +113,44 @@ async def test_a_failed_node_makes_starting_unsafe_only_while_it_votes(
     demoted = replace(status, quorum=replace(status.quorum, voters=voters, reachable=voters), observers=("node-3",))
     monkeypatch.setattr(served.peers[0], "status", lambda: demoted)
     assert (await served.client.status()).unsafe_reasons == ()
+
+
+async def report_objective_warning(served: ServedPeers, **changes: Any) -> str:
+    """Let a node other than the responding one report that a disk is 16 minutes from its limit, and return the node."""
+    await served.client.save_objectives([objective("cpus"), objective("disks")], check=False)
+    node = served.peers[0].state.objectives["disks"].node
+    assert node == "node-2"
+    limit_ms = served.log.now_ms + 960_000
+    warning = disk_warning(node, objective="disks", metric="disks", label="disks", limit_ms=limit_ms, **changes)
+    served.log.append(ReportWarnings(node, 1, [warning], {}))
+    return node
+
+
+async def test_the_last_warning_of_an_objective_stays_until_its_next_node_has_analyzed_it(served: ServedPeers) -> None:
+    async def assert_warning_stays() -> None:
+        status = await served.client.status()
+        (warning,) = status.warnings
+        assert (warning.objective, warning.seconds_to_limit) == ("disks", pytest.approx(960, abs=5))
+        assert "objectives at risk: disks" in status.unsafe_reasons
+
+    node = await report_objective_warning(served)
+    served.peers[1].frozen = True
+    await assert_warning_stays()
+    served.log.append(NodeFailed(TERM, node, 1))
+    await assert_warning_stays()
+
+    successor = next(peer for peer in served.peers if peer.name == peer.state.objectives["disks"].node)
+    analyst = ReportingAnalyst(served, successor)
+    pending = SeriesAnalysis(metric="disks", current=0.5, last_reading_at=0, missing=NoInsightReason.MODEL_PENDING)
+    analyst.objectives["disks"] = ObjectiveAnalysis(name="disks", kind=ObjectiveKind.SATURATION, series=(pending,))
+    await assert_warning_stays()
+
+    is_fine = replace(WARNING, metric="disks", objective="disks", status=InsightStatus.OK, crossing=None)
+    analyzed = replace(pending, missing=None, insight=is_fine)
+    analyst.objectives["disks"] = replace(analyst.objectives["disks"], series=(analyzed,))
+    assert (await served.client.status()).warnings == ()
+
+
+async def test_a_failover_revives_no_warning_that_had_gone(served: ServedPeers) -> None:
+    served.log.append(NodeFailed(TERM, await report_objective_warning(served, is_present=False), 1))
+    assert (await served.client.status()).warnings == ()

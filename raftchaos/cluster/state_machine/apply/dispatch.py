@@ -22,6 +22,7 @@ from raftchaos.cluster.state_machine.apply import (
     halts,
     nodes,
     objectives,
+    open_warnings,
     outbox,
     redirects,
     reverts,
@@ -99,6 +100,7 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.SaveObjectives: objectives.save_objectives,
     commands.DropObjective: objectives.drop_objective,
     commands.ReportObjectiveAccess: objectives.report_objective_access,
+    commands.ReportWarnings: open_warnings.report_warnings,
     commands.Halt: halts.halt,
     commands.Resume: halts.resume,
     commands.CreateToken: access.create_token,
@@ -142,4 +144,5 @@ def apply(state: ClusterState, command: Command, context: EntryContext) -> Apply
     transaction.update_task_revisions()
     objectives.reassign(transaction)
     outbox.enqueue_notices(transaction)
+    open_warnings.end_orphaned(transaction)
     return ApplyOutcome(transaction.commit(), result, tuple(transaction.events))

@@ -8,11 +8,13 @@ Applying a command enqueues its notices. The leader delivers each notice, and th
 is therefore delivered at least once.
 """
 
+import itertools
 from collections.abc import Iterable
 
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.notices import EndedSuiteRun, Notice, NoticeKind
+from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.results import CommandResult, ok
 from raftchaos.cluster.state.unconfirmed import left_behind, node_names
@@ -32,10 +34,7 @@ def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:
 
 
 def enqueue_notices(transaction: Transaction) -> None:
-    """Add a notice for each important event of a command.
-
-    If the outbox is full, the oldest notices are dropped and counted in `notices_dropped`.
-    """
+    """Add a notice for each important event of a command."""
     if not transaction.events:
         return
     important_events = [(event, kind) for event in transaction.events if (kind := _notice_kind(event)) is not None]
@@ -51,7 +50,39 @@ def enqueue_notices(transaction: Transaction) -> None:
             notice = replace(notice, explanation=event.data["reason"], unconfirmed_nodes=unconfirmed_nodes)
         elif kind is NoticeKind.SUITE_RUN_ENDED:
             notice = replace(notice, suite_run=_ended_suite_run(transaction, event.data["suiteRun"]))
-        transaction.notices.put(notice.id, notice)
+        _enqueue(transaction, notice)
+
+
+def enqueue_warning(
+    transaction: Transaction, kind: NoticeKind, warning: WordedWarning, end_cause: EndCause | None = None
+) -> bool:
+    """Add a notice about a warning, and return whether it has a receiver. The command must emit no event afterwards."""
+    names = receiver_names(transaction.nodes.values())
+    if not names:
+        return False
+    notice_ids = (f"{transaction.context.index}-{number}" for number in itertools.count(len(transaction.events)))
+    notice = Notice(
+        id=next(notice_id for notice_id in notice_ids if notice_id not in transaction.notices),
+        kind=str(kind),
+        wall_ms=transaction.context.wall_ms,
+        task="",
+        run="",
+        node=warning.report.node,
+        status="",
+        verdict="",
+        reason="",
+        caller_name="",
+        pending_receivers=names,
+        warning=warning,
+        end_cause=end_cause,
+    )
+    _enqueue(transaction, notice)
+    return True
+
+
+def _enqueue(transaction: Transaction, notice: Notice) -> None:
+    """Add a notice. If the outbox is full, the oldest is dropped and counted in `notices_dropped`."""
+    transaction.notices.put(notice.id, notice)
     while len(transaction.notices) > limits.MAX_PENDING_NOTICES:
         transaction.notices.drop(next(iter(transaction.notices)))
         transaction.notices_dropped += 1

@@ -16,6 +16,7 @@ from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
 from raftchaos.cluster.state.damage import DamageKey, StoredDamage
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
+from raftchaos.cluster.state.open_warnings import OpenWarning
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.runs import Run, UnrevertedRun
 from raftchaos.cluster.state.suite_runs import SuiteRun
@@ -124,6 +125,7 @@ class Transaction:
     """The number of finished tasks for each combination of outcome and coordination mode."""
     notices = _Table[str, Notice]()
     """The notifications that have yet to be delivered."""
+    open_warnings = _Table[str, OpenWarning]()
     schedules = _Table[str, Schedule]()
     freezes = _Table[str, Freeze]()
     """The periods during which no task is accepted."""

@@ -14,6 +14,7 @@ from raftchaos.cluster.state.damage import MAX_DAMAGE_BYTES
 from raftchaos.cluster.state.dedup import ResultCache
 from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state.notices import Notice
+from raftchaos.cluster.state.open_warnings import MAX_OPEN_WARNINGS, OpenWarning, Urgency
 from raftchaos.cluster.state.progress import Progress, SlotState, slot_state, slots
 from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.cluster.state.runs import LIVE_RUN_STATUSES, Run
@@ -24,6 +25,7 @@ from raftchaos.cluster.state_machine.apply import transitions
 from raftchaos.cluster.state_machine.backup import MAX_SNAPSHOT_BYTES
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
+from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
@@ -44,6 +46,7 @@ from raftchaos.leader.planning.modes import OFFER_TIMEOUT, is_offer_expired
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from raftchaos.verdicts.evaluation.verdict import conclude, step_failure
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
+from tests.support.core.warning_reports import largest_warning
 
 
 def _nodes(*names: str, **labels: str) -> dict[str, Node]:
@@ -165,6 +168,10 @@ def test_the_largest_state_fits_a_snapshot() -> None:
         },
         access=_largest_access(),
         notices={f"{index}": _largest_notice(index) for index in range(limits.MAX_PENDING_NOTICES)},
+        open_warnings={
+            f"{index}": OpenWarning(largest_warning(number=index).report, 2**60, Urgency.URGENT)
+            for index in range(MAX_OPEN_WARNINGS)
+        },
     )
     packed = snapshot.pack(snapshot.Snapshot(2**60, state, cache))
     cell_bytes = MAX_CELLS_BYTES + MAX_JUDGED_CELLS_BYTES
@@ -182,7 +189,9 @@ def _largest_notice(index: int) -> Notice:
     notice = Notice(
         f"{2**60}-{index}", "revertFailed", 2**60, task, run, name, "revertFailed", "", "", name, names, explanation
     )
-    return replace(notice, unconfirmed_nodes=NameSample.from_names([name] * limits.MAX_NODES))
+    of_task = replace(notice, unconfirmed_nodes=NameSample.from_names([name] * limits.MAX_NODES))
+    of_warning = replace(notice, task="", run="", caller_name="", explanation=Explanation(), warning=largest_warning())
+    return max(of_task, of_warning, key=lambda candidate: len(pack(candidate)))
 
 
 def _largest_access() -> Access:

@@ -23,6 +23,7 @@ from raftchaos.cluster.state.cells import CellHistory
 from raftchaos.cluster.state.damage import Damage
 from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation
 from raftchaos.cluster.state.objectives import ObjectiveAccess
+from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
 from raftchaos.cluster.state.redirects import SwitchOutcome
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.runs import Survival
@@ -62,6 +63,7 @@ from tests.support.core.state_machine_driver import (
     probe,
     step,
 )
+from tests.support.core.warning_reports import disk_warning
 from tests.support.probe_results import STATUS_503
 from tests.support.sample_objectives import objective
 from tests.support.sweeps import sweep
@@ -482,6 +484,8 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     TargetLoss | None: st.none() | st.tuples(_TEXT, st.integers(0, 9000), st.none() | st.integers(0, 9000)),
     BreachLocation | None: st.none() | st.tuples(*[st.integers(0, 3)] * 3),
     tuple[CountsDuringFaults, ...]: st.lists(st.tuples(*[st.integers(0, 3)] * 3), max_size=2),
+    list[WordedWarning]: st.lists(st.sampled_from([to_plain(disk_warning(name)) for name in ("n1", "n2")]), max_size=2),
+    dict[str, EndCause]: st.dictionaries(_TEXT | st.just(disk_warning().report.key), st.just("resolved"), max_size=2),
     dict[str, str]: st.dictionaries(_TEXT, _TEXT, max_size=2),
 }
 

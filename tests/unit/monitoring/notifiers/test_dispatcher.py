@@ -12,6 +12,7 @@ import pytest
 from aiohttp import web
 
 from raftchaos.cluster.state.dedup import RequestIdGenerator
+from raftchaos.cluster.state.open_warnings import EndCause
 from raftchaos.cluster.state.suite_runs import Comparison, EntryHistory, SuiteRunOptions
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.commands import Command, Halt, NoticesDelivered, RegisterNode, decode, encode
@@ -24,6 +25,7 @@ from raftchaos.monitoring.notifiers.config import WEBHOOK, NotifierSettings
 from raftchaos.monitoring.notifiers.dispatcher import NoticeDispatcher
 from raftchaos.monitoring.notifiers.notifier import Notifier
 from tests.support.core.suite_cluster import suite_of
+from tests.support.core.warning_reports import disk_warning
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.services.notification_receiver import NotificationReceiver, respond_ok, run_probe, secret_file
 from tests.support.waiting import until
@@ -297,3 +299,20 @@ async def test_a_new_notice_does_not_wait_for_the_retry_of_another(
         cluster.halt(2)
         await until(cluster.delivery_commands)
         assert [notice.reason for notice in cluster.peers["a"].machine.state.notices.values()] == ["1"]
+
+
+async def test_the_end_of_a_warning_does_not_overtake_its_beginning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftchaos.monitoring.notifiers.retries.NOTICE_RETRY_DELAY", 0.05)
+
+    async def answer(body: dict[str, Any]) -> web.StreamResponse:
+        return web.Response(status=500 if len(receiver.got) == 1 else 200)
+
+    receiver = NotificationReceiver(answer)
+    async with cluster_with(tmp_path, pager=receiver) as cluster:
+        warning = disk_warning("b")
+        cluster.commit(commands.ReportWarnings("b", 1, [warning], {}))
+        cluster.commit(commands.ReportWarnings("b", 1, [], {warning.report.key: EndCause.RESOLVED}))
+        await cluster.wait_until_delivered()
+    assert [body["kind"] for body in receiver.bodies] == ["warningBegan", "warningBegan", "warningEnded"]

@@ -15,8 +15,10 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.notices import EndedSuiteRun, Notice
+from raftchaos.cluster.state.open_warnings import EndCause, Urgency, WordedWarning
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.schema.reason import Abridged, NameSample
+from raftchaos.common.schema.values import MAX_BODY_CHARS
 from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.system import threads
 from raftchaos.common.system.clock import SystemClock
@@ -29,6 +31,7 @@ from raftchaos.monitoring.notifiers.config import SLACK, WEBHOOK, NotifierSettin
 from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
 from raftchaos.monitoring.notifiers.payloads import webhook_body
 from raftchaos.verdicts.wording.sentences import describe_explanation
+from tests.support.core.warning_reports import disk_warning, largest_warning
 from tests.support.report.suite_runs import WEEKLY_RUN, cell, failed, view_of
 from tests.support.services.notification_receiver import NotificationReceiver, run_probe, secret_file
 from tests.support.tls.server_certificates import write_certificate
@@ -103,7 +106,7 @@ async def test_a_slack_message_is_one_sentence_with_markup_escaped(tmp_path: Pat
     async with NotificationReceiver() as receiver:
         await slack(tmp_path, receiver.url).send(VERDICT)
     (body,) = receiver.bodies
-    assert list(body) == ["text"]
+    assert body == {"text": body["text"], "mrkdwn": False}
     assert "verdict failed: a &lt;b&gt; &amp; c" in body["text"]
     assert f"{CLUSTER}/17-2" in body["text"]
     assert "Raftchaos-Signature" not in receiver.got[0][0]
@@ -214,6 +217,64 @@ async def test_only_a_suite_run_that_has_passed_is_no_failure(tmp_path: Path) ->
             await Notifier(settings, SystemClock(), CLUSTER, run_probe).send(suite_notice(exit_code))
     sent = [(body["suiteRun"]["exitCode"], body["revertUnconfirmed"]) for body in receiver.bodies]
     assert sent == [(1, False), (4, False), (6, True)]
+
+
+def warning_notice(kind: str, warning: WordedWarning, end_cause: EndCause | None = None) -> Notice:
+    node = warning.report.node
+    return Notice("17-0", kind, 0, "", "", node, "", "", "", "", ("pager",), warning=warning, end_cause=end_cause)
+
+
+async def test_every_receiver_hears_of_each_change_of_a_warning(tmp_path: Path) -> None:
+    notices = [
+        warning_notice("warningBegan", disk_warning()),
+        warning_notice("warningUrgent", disk_warning(urgency=Urgency.URGENT)),
+        *(warning_notice("warningEnded", WordedWarning(disk_warning().report), cause) for cause in EndCause),
+    ]
+    async with NotificationReceiver() as hook, NotificationReceiver() as chat:
+        settings = NotifierSettings("pager", WEBHOOK, hook.url, secret_file(tmp_path, KEY), only_failures=True)
+        for notifier in (Notifier(settings, SystemClock(), CLUSTER, run_probe), slack(tmp_path, chat.url)):
+            for notice in notices:
+                await notifier.send(notice)
+    subject = "The warning about the disk usage of /var at n1"
+    assert [body["text"] for body in hook.bodies] == [
+        "New warning at n1. Act soon: /var will be full in 3 days.",
+        "A warning at n1 has become urgent. Act soon: /var will be full in 3 days.",
+        f"{subject} is resolved.",
+        f"{subject} has been dropped, because the metric could not be analyzed for an hour or more. "
+        "The problem may still exist.",
+        f"{subject} has been dropped, because the node has left the cluster. The problem may still exist.",
+    ]
+    assert [body["text"].splitlines()[0] for body in chat.bodies] == [body["text"] for body in hook.bodies]
+    assert chat.bodies[0]["text"].splitlines()[1] == "Free space."
+    (key,) = {body["warning"]["key"] for body in hook.bodies}
+    assert hook.bodies[1]["warning"] == {
+        "key": key,
+        "metric": 'disk_percent{mountpoint="/var"}',
+        "objective": None,
+        "urgent": True,
+        "recommendation": "Free space.",
+        "endCause": None,
+    }
+
+
+async def test_the_labels_of_a_series_stay_text(tmp_path: Path) -> None:
+    label = 'disks{mount="<!channel> *a* \\"}'
+    notice = warning_notice("warningEnded", disk_warning(objective="disks", label=label), EndCause.RESOLVED)
+    async with NotificationReceiver() as receiver:
+        await webhook(tmp_path, receiver.url).send(notice)
+        await slack(tmp_path, receiver.url).send(notice)
+    webhook_payload, slack_payload = receiver.bodies
+    assert label in webhook_payload["text"]
+    assert label.replace("<", "&lt;").replace(">", "&gt;") in slack_payload["text"]
+
+
+@pytest.mark.parametrize("character", ['"', "&"])
+async def test_the_largest_warning_can_be_sent(tmp_path: Path, character: str) -> None:
+    notice = warning_notice("warningUrgent", largest_warning(character))
+    async with NotificationReceiver() as receiver:
+        await webhook(tmp_path, receiver.url).send(notice)
+        await slack(tmp_path, receiver.url).send(notice)
+    assert [len(body) <= MAX_BODY_CHARS for _, body in receiver.got] == [True, True]
 
 
 async def test_an_error_status_is_a_failure(tmp_path: Path) -> None:
