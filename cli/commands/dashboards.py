@@ -124,8 +124,8 @@ def export_command(folder: Path, no_job: bool, peers: str, output: str, **_: str
             warn_if_stale=False,
         )
         paths += job.files
-        lines = [*paths, "", *_describe_job(job, dns_address)]
-        show(output, {"files": paths, "kept": generated.kept, "job": job}, *map(escape, lines))
+        lines = [*map(escape, paths), "", *map(escape, _describe_job(job, dns_address))]
+        show(output, {"files": paths, "kept": generated.kept, "job": job}, *lines)
     print_kept_files(generated.kept)
 
 

@@ -18,7 +18,7 @@ async def test_the_export_says_who_can_scrape_and_until_when(
     served.log.append(TrustAuthority("a" * 64, "pem"))
     result = await ask("dashboards", "export", str(tmp_path))
     assert result.code == 0, result.err
-    assert "Prometheus will ask node-1, node-2, node-3 for the list of peers." in result.out
+    assert "\n\nPrometheus will ask node-1, node-2, node-3 for the list of peers." in result.out
     assert "the peers on loopback: node-1, node-2, node-3." in result.out
     assert "Export again before it expires at 2024-11-14" in result.out
     assert "name that user's group with --group" in result.out
