@@ -16,7 +16,7 @@ lazy from raftchaos.peer.recovery.offline import write_backup
 @click.option("--strong", is_flag=True, help="Wait for the leader's state instead of using the peer's local copy.")
 @client_options
 def command(file: Path, strong: bool, peers: str, output: str) -> None:
-    """Save the state of the cluster (nodes, tasks, history and halts) to FILE, which must not exist yet.
+    """Save the state of the cluster (nodes, proxies, tasks, history and halts) to FILE, which must not exist yet.
 
     Without a quorum, the peer's local copy is saved, with a warning that it may be old. `raftchaos restore` creates a
     cluster from the file.

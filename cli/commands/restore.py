@@ -10,6 +10,7 @@ from raftchaos.cli.views.output import escape, show
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.common.system.files import absolute_path
 from raftchaos.node.config import DEFAULT_RAFT_LISTEN
+lazy from raftchaos.cluster.state.host_settings import HostSettings
 lazy from raftchaos.common.system.clock import SystemClock
 lazy from raftchaos.node.config import check_name, default_name
 lazy from raftchaos.node.joining.join import advertised_address
@@ -45,7 +46,8 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     """Create a new cluster of one peer in an empty folder, from the state that `raftchaos backup` saved in FILE.
 
     Nodes of the old cluster are dropped (peers join anew, each with an empty data directory), and unfinished tasks end
-    as halted. The history and active halts are kept. Do not restart any peer of the old cluster.
+    as halted. The history and active halts are kept, and each host gets its proxies and its drain back when it starts
+    or joins under its former name. Do not restart any peer of the old cluster.
 
     Schedules and suites are kept but suspended, so no fault is injected until `raftchaos schedule resume NAME` or
     `raftchaos suite resume NAME`. A backup holds no values from the environment, so one that needs such a value has to
@@ -77,6 +79,8 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
     restoration = result.state
     scans_file = data_dir / SCANS_FILE
     has_scans = scans_file.exists()
+    # The directories of an early release keep their proxies.
+    missing_proxies = {} if file.is_dir() else restoration.undefined_proxies
     data = {
         "cluster": cluster_id,
         "name": peer_name,
@@ -85,6 +89,11 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
         "from": {"cluster": backup.cluster, "peer": backup.peer, "index": backup.index, "wallMs": backup.wall_ms},
         "tasksEnded": list(restoration.ended_tasks),
         "nodesDropped": list(restoration.dropped_nodes),
+        "hosts": [
+            {"name": host.name, "drained": host.drained, "proxies": [proxy.name for proxy in host.proxies]}
+            for host in restoration.host_settings
+        ],
+        "missingProxies": missing_proxies,
         "schedulesSuspended": list(restoration.suspended_schedules),
         "missingSecrets": restoration.missing_secrets,
         "suitesSuspended": list(restoration.suspended_suites),
@@ -115,9 +124,24 @@ def command(file: Path, data_dir: Path, name: str | None, raft_listen: str, adve
         data,
         f"created the cluster {cluster_id} with the state of {escape(backup.peer)} at index {backup.index}",
         f"ended {len(restoration.ended_tasks)} unfinished tasks, dropped {len(restoration.dropped_nodes)} nodes",
+        *(escape(_describe_host(host)) for host in restoration.host_settings),
+        *(
+            escape(
+                f"a backup of {backup.release} has only the names of the proxies of {node}: {', '.join(names)}. Unless "
+                "its configuration file has them, copy proxies.msgpack from its old data directory, or add them again"
+            )
+            for node, names in missing_proxies.items()
+        ),
         *schedule_lines,
         *([f"scans are no longer tasks, so those of the history are now in {escape(scans_file)}"] if has_scans else []),
         start_advice(peer_name, absolute_path(data_dir)),
         *unconfirmed_parts(restoration.unconfirmed_faults),
     )
     return unconfirmed_exit_code(restoration.unconfirmed_faults)
+
+
+def _describe_host(host: HostSettings) -> str:
+    parts = ["stays drained"] if host.drained else []
+    if host.proxies:
+        parts.append(f"gets back its proxies: {', '.join(proxy.name for proxy in host.proxies)}")
+    return f"the peer with the name {host.name} {' and '.join(parts)}"

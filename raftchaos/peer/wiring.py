@@ -99,6 +99,7 @@ class Peer:
                 self.leader.membership.run(),
                 self.leader.autopilot.run(),
                 self.node.member.state_comparison.run(),
+                self.node.member.proxy_keeper.run(),
                 self.node.health.readiness.run(),
                 self.node.health.reports.run(),
                 self.node.health.warning_reporter.run(),

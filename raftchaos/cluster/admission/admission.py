@@ -278,6 +278,7 @@ def max_schedule_bytes(schedule: Schedule) -> int:
 def used_bytes(state: ClusterState) -> int:
     """Return how many bytes of `limits.MAX_ACTIVE_STATE_BYTES` are used or reserved."""
     node_bytes = sum(max_node_bytes(node) for node in state.nodes.values())
+    node_bytes += sum(len(pack(settings)) for settings in state.host_settings.values())
     task_bytes = sum(task.reserved_bytes for task in state.tasks.values())
     unreverted_run_bytes = sum(
         _RUN_BYTES

@@ -5,7 +5,7 @@ into the log and into snapshots, so their fields are part of the storage format.
 point in time are milliseconds since the Unix epoch.
 
 - `cluster_state` is the whole state, and `execution` the part from which tasks are evaluated.
-- `registry` defines the entries of the node registry.
+- `registry` defines the entries of the node registry, and `host_settings` what outlasts a node.
 - `tasks` and `runs` record what an experiment has done so far, and `redirects` what its redirects have.
 - `progress` derives a task's progress from its runs. `run_reasons` lists why a run can end early, and `obstacles` why
   it can have to wait. `unconfirmed` describes the faults that may still be active.

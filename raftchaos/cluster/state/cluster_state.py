@@ -11,6 +11,7 @@ from raftchaos.cluster.state.access import Access
 from raftchaos.cluster.state.autopilot import AutopilotState
 from raftchaos.cluster.state.cells import CellKey, StoredCell
 from raftchaos.cluster.state.execution import ExecutionState
+from raftchaos.cluster.state.host_settings import HostSettings
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.open_warnings import OpenWarning
@@ -75,6 +76,8 @@ class ClusterState(ExecutionState, frozen=True):
     """The unfinished suite runs by ID, in the order of their submission. Only the first may have begun."""
     finished_suite_runs: dict[str, SuiteRun] = field(default_factory=dict)
     """The latest finished suite runs by ID, oldest first."""
+    host_settings: dict[str, HostSettings] = field(default_factory=dict)
+    """The settings that outlast a node, by its name. Those of absent hosts are in the order of their removal."""
 
     @property
     def has_unfinished_work(self) -> bool:

@@ -26,6 +26,7 @@ from raftchaos.cluster.state.autopilot import ChangeAction, ChangeReason
 from raftchaos.cluster.state.cells import CellHistory
 from raftchaos.cluster.state.damage import TaskDamage
 from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation
+from raftchaos.cluster.state.host_settings import ProxyDefinition
 from raftchaos.cluster.state.objectives import ObjectiveAccess
 from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
 from raftchaos.cluster.state.redirects import SwitchOutcome
@@ -131,6 +132,14 @@ class UpdateProxies(Command, frozen=True):
     """The proxies that clients have used recently."""
 
 
+class SaveProxies(Command, frozen=True):
+    """Replace the definitions of the proxies that a node stores in its data directory."""
+
+    name: str
+    incarnation: Count
+    proxies: tuple[ProxyDefinition, ...]
+
+
 class NodeFailed(LeaderCommand, frozen=True):
     """Mark a node as failed, because its lease expired and the time allowed for reverting its faults has passed."""
 
@@ -183,6 +192,8 @@ class RemoveFailedNode(LeaderCommand, frozen=True):
     directory: str
     reason: ChangeReason
     """With `NAME_TAKEN`, the node's certificate is revoked. Otherwise the node may rejoin."""
+    keeps_drain: bool = False
+    """Whether the node's drain passes to the next node of its name. It did not in the logs of 0.5.0 and earlier."""
 
 
 class RecordVoterChange(LeaderCommand, frozen=True):

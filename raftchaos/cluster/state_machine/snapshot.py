@@ -18,6 +18,7 @@ from raftchaos.cluster.state.cells import StoredCell
 from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
 from raftchaos.cluster.state.damage import StoredDamage
 from raftchaos.cluster.state.dedup import CachedResult, ResultCache
+from raftchaos.cluster.state.host_settings import HostSettings
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.open_warnings import OpenWarning
@@ -128,6 +129,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     finished_suite_runs: tuple[SuiteRun, ...] = ()
     judged_cells: tuple[tuple[str, bytes], ...] = ()
     open_warnings: tuple[OpenWarning, ...] = ()
+    host_settings: tuple[HostSettings, ...] = ()
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -179,6 +181,7 @@ def pack(snapshot: Snapshot) -> bytes:
             suite_runs=tuple(state.suite_runs.values()),
             finished_suite_runs=tuple(state.finished_suite_runs.values()),
             judged_cells=tuple(state.judged_cells.items()),
+            host_settings=tuple(state.host_settings.values()),
         )
     )
 
@@ -274,6 +277,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         suite_runs=_index_by("id", stored.suite_runs),
         finished_suite_runs=_index_by("id", stored.finished_suite_runs),
         judged_cells=dict(stored.judged_cells),
+        host_settings=_index_by("name", stored.host_settings),
     )
     requests = ResultCache(stored.older_results, stored.younger_results)
     return Snapshot(stored.applied_index, state, requests, stored.last_audited_index, stored.wall_ms)

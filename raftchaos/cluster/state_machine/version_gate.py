@@ -30,7 +30,7 @@ def check(command: bytes, nodes: Mapping[str, Node]) -> None:
     if command_type.min_release == commands.FIRST_RELEASE:
         return
     outdated_nodes = sorted(
-        name for name, node in nodes.items() if _parse_version(node.version) < _parse_version(command_type.min_release)
+        name for name, node in nodes.items() if parse_version(node.version) < parse_version(command_type.min_release)
     )
     if outdated_nodes:
         raise Refused(
@@ -41,6 +41,7 @@ def check(command: bytes, nodes: Mapping[str, Node]) -> None:
         )
 
 
-def _parse_version(release: str) -> tuple[int, ...]:
+def parse_version(release: str) -> tuple[int, ...]:
+    """Return the three numbers of a release, or zeros if it is unknown."""
     match = _VERSION_PATTERN.match(release)
     return tuple(map(int, match.groups())) if match else (0, 0, 0)

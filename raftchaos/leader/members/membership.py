@@ -391,7 +391,8 @@ class MembershipManager:
             status = self._peer.log.status()
             if node.name in status.quorum.voters:
                 await self._demote_failed_voter(node.name)
-            await self._peer.write(RemoveFailedNode(status.term, node.name, node.data_directory_id, reason))
+            removal = RemoveFailedNode(status.term, node.name, node.data_directory_id, reason, keeps_drain=True)
+            await self._peer.write(removal)
             LOGGER.info("%s", describe_change(node.name, ChangeAction.REMOVED, reason))
             await self._remove_member(node.name)
 
@@ -421,7 +422,8 @@ class MembershipManager:
         """
         state = self._peer.state
         node = state.nodes.get(name)
-        is_former_node = any(former.name == name for former in state.autopilot.former_nodes.values())
+        former_names = {former.name for former in state.autopilot.former_nodes.values()}
+        is_former_node = name in former_names or name in state.host_settings
         is_other_peer = node is not None and directory not in ("", node.data_directory_id)
         if is_other_peer or (node is None and not is_former_node and name not in _members(self._peer.log.status())):
             raise self._unknown_node_error(name)

@@ -6,6 +6,7 @@ or reverts faults until they match.
 - `agent` executes the loop, `reconcile` makes its decisions, and `run_status` tracks and reports the runs.
   `start_throttle` avoids asking to start a run when the cluster would refuse.
 - `registration` adds the node to the node registry, `lease_renewer` renews its lease, and `halts` handles halts.
+  `proxy_keeper` copies the definitions of its proxies into the replicated state, and back after a loss.
 - `sample_reporter` sends the results of probes to the leader, and `call_timing` adds the times of requests and calls.
   `service_baselines` passes the records from before a task's faults on to the next task, and `refused_calls` adds the
   proxies' refusals to them.

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from raftchaos.cluster.state.host_settings import ProxyDefinition
 from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.address import (
@@ -114,6 +115,10 @@ class ProxyConfig:
     def tls_files(self) -> TlsFiles:
         """The proxy's TLS settings."""
         return TlsFiles(self.certificate, self.key, self.ca, self.client_certificate, self.tls)
+
+    def to_definition(self) -> ProxyDefinition:
+        """Return the proxy as the replicated state keeps it."""
+        return ProxyDefinition(**{name: getattr(self, name) for name in ProxyDefinition.__struct_fields__})
 
     def to_record(self) -> ProxyRecord:
         """Return the proxy as the API shows it, without statistics."""

@@ -26,6 +26,7 @@ from typing import Final
 
 from msgspec import structs
 
+from raftchaos.cluster.state.host_settings import ProxyDefinition
 from raftchaos.common import limits
 from raftchaos.common.errors import (
     Conflict,
@@ -34,6 +35,7 @@ from raftchaos.common.errors import (
     NotFound,
     RaftchaosError,
     Refused,
+    UsageError,
 )
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.network.address import HTTPS_PREFIX, parse_address, parse_service
@@ -103,11 +105,14 @@ class ProxyManager:
         self._in_use = in_use
         self._on_change = on_change
         self._configs: dict[str, ProxyConfig] = read_stored_proxies(data_dir)
-        self._unavailable_configs: dict[str, ProxyConfig] = {}  # Proxies whose ports another program has taken.
+        self._unavailable_configs: dict[str, ProxyConfig] = {}  # Proxies that lack their ports or their TLS files.
         # The proxies of the config file are never stored. Each maps to the stored proxy that it hides, if any.
         self._from_config_file: dict[str, ProxyConfig | None] = {}
         self._sockets: dict[str, HasFileno] = {}
         self._lock = asyncio.Lock()
+        self.on_stored: Callable[[], None] = lambda: None
+        """Called whenever `definitions` may have changed."""
+        self._definitions = tuple(config.to_definition() for config in self._configs.values())
         resources = PoolResources(
             process=control,
             data_dir=data_dir,
@@ -133,10 +138,14 @@ class ProxyManager:
         configs = self._configs.values()
         return [address for config in configs for address in (config.listen, *config.server_proxies.values())]
 
+    def definitions(self) -> tuple[ProxyDefinition, ...]:
+        """Return the proxies that are stored in the data directory, sorted by name."""
+        return self._definitions
+
     def problems(self) -> list[str]:
-        """Return a message for each stored proxy that could not listen at startup."""
+        """Return a message for each stored proxy that could not be started."""
         return [
-            f"the proxy {name} is not listening: free its port and restart the peer, "
+            f"the proxy {name} is not listening: free its port, check its TLS files and restart the peer, "
             f"or run `raftchaos proxy remove {name}`"
             for name in self._unavailable_configs
         ]
@@ -171,7 +180,7 @@ class ProxyManager:
         """Start the stored proxies and those in `configured`.
 
         A configured proxy is not stored. It hides a stored proxy of the same name until the peer stops.
-        If a stored proxy is not in `configured` and another program has taken its port, that proxy is skipped.
+        If a stored proxy is not in `configured` and cannot have its port or its TLS files, that proxy is skipped.
 
         Args:
             configured: One tuple per proxy, as `parse_configured_proxy` describes.
@@ -194,11 +203,10 @@ class ProxyManager:
                 for name in sorted(self._configs, key=lambda name: (name not in self._from_config_file, name)):
                     try:
                         await self._start(self._configs[name], inherited_sockets)
-                    except HostEnvironmentError as error:
+                    except (HostEnvironmentError, UsageError, Refused) as error:
                         if name in self._from_config_file:
                             raise
-                        self._unavailable_configs[name] = self._configs.pop(name)
-                        log.warning("%s; %s", self.problems()[-1], error)
+                        self._set_aside(name, error)
             finally:
                 for sock in inherited_sockets.values():
                     sock.close()
@@ -209,6 +217,40 @@ class ProxyManager:
                 await self._write()
             except DiskFull as error:
                 log.warning("a proxy whose port was chosen freely may get another one at the next start: %s", error)
+
+    async def adopt(self, definitions: Iterable[ProxyDefinition]) -> None:
+        """Start and store the proxies of an earlier data directory of this host, unless their names are taken.
+
+        One that cannot be started is stored too, and listed in `problems`. Raises the errors of `save`.
+        """
+        async with self._lock:
+            for definition in definitions:
+                config = ProxyConfig(**structs.asdict(definition))
+                if config.name in self.names() or config.name in self._unavailable_configs:
+                    continue
+                try:
+                    validate_proxy_names([*self._configs.values(), *self._unavailable_configs.values(), config])
+                except UsageError as error:
+                    log.warning("cannot create the proxy %s again: %s", config.name, error)
+                    continue
+                self._configs[config.name] = config
+                try:
+                    await asyncio.to_thread(validate_proxy, config)
+                    await self._start(config, {})
+                except RaftchaosError as error:
+                    with contextlib.suppress(RaftchaosError):
+                        await self._stop(config)
+                    self._set_aside(config.name, error)
+                else:
+                    log.info("created the proxy %s again, which this host had before", config.name)
+            self._on_change()
+            await self._write()
+
+    def _set_aside(self, name: str, error: RaftchaosError) -> None:
+        """Keep a proxy that could not be started in the data directory, for the next start."""
+        self._unavailable_configs[name] = self._configs[name]
+        self._drop(name)
+        log.warning("%s; %s", self.problems()[-1], error)
 
     def _check_ports(self, inherited_sockets: dict[str, HasFileno]) -> None:
         """Raise `HostEnvironmentError` if a proxy could not listen, before any running proxy is closed. This blocks."""
@@ -578,6 +620,8 @@ class ProxyManager:
         stored_configs = {**self._configs, **self._from_config_file, **self._unavailable_configs}
         configs = [config for name, config in sorted(stored_configs.items()) if config is not None and name != without]
         await asyncio.to_thread(write_record, self._file, formats.PROXIES, configs)
+        self._definitions = tuple(config.to_definition() for config in configs)
+        self.on_stored()
 
 
 def read_stored_proxies(data_dir: Path) -> dict[str, ProxyConfig]:

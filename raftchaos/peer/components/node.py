@@ -20,6 +20,7 @@ from raftchaos.node.agent.capability_check import CapabilityChecker
 from raftchaos.node.agent.halts import LocalHalts
 from raftchaos.node.agent.known_secrets import KnownSecrets
 from raftchaos.node.agent.lease_renewer import LeaseRenewer
+from raftchaos.node.agent.proxy_keeper import ProxyKeeper
 from raftchaos.node.agent.registration import Registration
 from raftchaos.node.agent.state_comparison import StateComparison
 from raftchaos.node.context import PeerContext
@@ -72,6 +73,7 @@ class MemberComponents:
     """The components that keep this node a member of its cluster."""
 
     registration: Registration
+    proxy_keeper: ProxyKeeper
     rejoiner: Rejoiner
     state_comparison: StateComparison
     certificate_manager: CertificateManager | None
@@ -233,6 +235,7 @@ def _build_member(
     )
     return MemberComponents(
         registration=registration,
+        proxy_keeper=ProxyKeeper(context, data_plane.proxies),
         rejoiner=rejoiner,
         state_comparison=StateComparison(context),
         certificate_manager=certificate_manager,

@@ -10,14 +10,16 @@ from raftchaos.cluster.state.access import Access
 from raftchaos.cluster.state.autopilot import AutopilotState
 from raftchaos.cluster.state.dedup import ResultCache
 from raftchaos.cluster.state.evaluation import Evaluation
+from raftchaos.cluster.state.host_settings import HostSettings
 from raftchaos.cluster.state.progress import Progress
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
 from raftchaos.cluster.state_machine import commands, snapshot
-from raftchaos.cluster.state_machine.apply import objectives, outbox, reverts, suite_runs
+from raftchaos.cluster.state_machine.apply import host_settings, objectives, outbox, reverts, suite_runs
 from raftchaos.cluster.state_machine.apply.tasks import finish, stop_redirects, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
+from raftchaos.cluster.state_machine.version_gate import parse_version
 from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.reasons.execution import RestoredFromBackup
@@ -28,6 +30,7 @@ from raftchaos.leader.planning.ending import summarize
 from raftchaos.verdicts.assembly.summarizing import fit_summary
 
 _RESTORED_EXPLANATION: Final = Explanation.of(None, RestoredFromBackup())
+_FIRST_RELEASE_WITH_PROXIES: Final = (0, 6, 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,14 +55,19 @@ class RestoredState:
     """The names of the suites whose schedules were active."""
     missing_suite_secrets: dict[str, list[str]]
     """The same as `missing_secrets`, for each suite that needs some."""
+    host_settings: tuple[HostSettings, ...]
+    """The proxies and the drains that hosts get back when they join under their names."""
+    undefined_proxies: dict[str, list[str]]
+    """For each node of a release before 0.6.0, the names of its proxies. Those releases saved no definitions."""
 
 
 def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     """Return the initial state of a new cluster, given a snapshot of an old one.
 
     All nodes, access tokens and certificate authorities are dropped. An unfinished task ends as halted, unless it was
-    already ending with another status. The finished tasks, the results of cells, the halts in effect and the IDs of
-    earlier tasks are kept. The audit trail continues from the position that the backup records.
+    already ending with another status. The finished tasks, the results of cells, the halts in effect, the IDs of
+    earlier tasks, and the proxies and drains of all hosts are kept. The audit trail continues from the position that
+    the backup records.
 
     Faults whose revert the backup does not show stay listed, as those of removed nodes. Schedules are suspended and
     suite runs stopped, because the new cluster would otherwise inject faults before anyone has looked at it. Objectives
@@ -78,8 +86,14 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     for task_id in unfinished_task_ids:
         _halt_task(transaction, task_id)
     node_names = tuple(sorted(transaction.nodes))
+    # A former node of an earlier release has its drain only in the autopilot's record, which is dropped below.
+    for former_node in backup.state.autopilot.former_nodes.values():
+        may_return = former_node.directory not in backup.state.access.revoked_directories
+        if former_node.drained and may_return:
+            host_settings.keep_for_successor(transaction, former_node.name, drained=True)
     for name in node_names:
         transaction.nodes.drop(name)
+        host_settings.keep_for_successor(transaction, name, drained=backup.state.nodes[name].drained)
         reverts.mark_node_removed(transaction, name)
     schedule_names = tuple(sorted(name for name, schedule in transaction.schedules.items() if not schedule.suspended))
     for name in schedule_names:
@@ -111,6 +125,12 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
             name: saved.suite.missing_secrets
             for name, saved in sorted(state.suites.items())
             if saved.suite.missing_secrets
+        },
+        host_settings=tuple(settings for _, settings in sorted(state.host_settings.items())),
+        undefined_proxies={
+            name: list(node.proxies)
+            for name, node in sorted(backup.state.nodes.items())
+            if node.proxies and parse_version(node.version) < _FIRST_RELEASE_WITH_PROXIES
         },
     )
 

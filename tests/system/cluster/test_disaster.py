@@ -1,5 +1,6 @@
 """Tests that follow the procedures of docs/guides/recovery.md for a lost majority and for backups."""
 
+import contextlib
 import json
 import re
 import shutil
@@ -15,7 +16,7 @@ from tests.support.processes.cluster_driver import (
     run_raftchaos,
     wait_until,
 )
-from tests.support.processes.http_traffic import Sampler
+from tests.support.processes.http_traffic import Sampler, Upstream, probe
 
 
 def run_json(*arguments: str) -> dict[str, Any]:
@@ -140,6 +141,45 @@ def test_a_cluster_is_restored_from_a_backup(cluster: Cluster, shop: Shop, tmp_p
     assert joined.get(f"/api/v1/tasks/{task}")["verdict"] == "observed"
     shop.samplers["new-1"] = Sampler(shop.ports["new-1"], "/new-1")
     run_experiment(cluster, new)
+
+
+def _protect_and_add_proxy(peer: PeerProcess, upstream: Upstream) -> int:
+    """Drain a peer's node and give it a proxy. Return the proxy's port, which the peer has chosen."""
+    assert peer.cli("node", "drain", peer.name).returncode == 0
+    assert peer.cli("proxy", "add", "added", "127.0.0.1:0", f"127.0.0.1:{upstream.port}").returncode == 0
+    (added,) = peer.get("/api/v1/proxies")["proxies"]
+    return int(added["listen"].rpartition(":")[2])
+
+
+def _assert_drained_and_relaying(peer: PeerProcess, port: int) -> None:
+    wait_until(lambda: probe(port)[2] == 200, 60, f"the proxy of {peer.name} relays at its former port")
+    assert peer.get(f"/api/v1/nodes/{peer.name}")["drained"]
+
+
+def test_each_host_keeps_its_proxies_and_its_drain_if_its_directory_or_its_cluster_is_lost(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    with contextlib.closing(Upstream()) as upstream:
+        first, second = cluster.start(2).running()
+        ports = {peer: _protect_and_add_proxy(peer, upstream) for peer in (first, second)}
+
+        assert second.stop() == 0
+        shutil.rmtree(second.data)
+        wait_until(second.start(first.api).ready, 120, "the second host has joined anew")
+        _assert_drained_and_relaying(second, ports[second])
+
+        assert second.stop() == 0  # A backup also has the proxies of a host that is down.
+        run_json("backup", str(tmp_path / "backup"), "--strong", "--peer", f"127.0.0.1:{first.api}")
+        assert first.stop() == 0
+        for peer in ports:
+            shutil.rmtree(peer.data)
+        arguments = ("--data-dir", str(first.data), "--name", first.name, "--raft-listen", f"127.0.0.1:{first.raft}")
+        restored = run_json("restore", str(tmp_path / "backup"), *arguments)
+        assert restored["hosts"] == [{"name": peer.name, "drained": True, "proxies": ["added"]} for peer in ports]
+        wait_until(first.start().ready, 120, "the restored peer is ready")
+        wait_until(second.start(first.api).ready, 120, "the second host has joined the restored cluster")
+        for peer, port in ports.items():
+            _assert_drained_and_relaying(peer, port)
 
 
 def test_a_damaged_backup_is_refused(cluster: Cluster, tmp_path: Path) -> None:

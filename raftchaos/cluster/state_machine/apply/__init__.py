@@ -7,8 +7,8 @@ returns a refusal instead of raising an exception.
 - `dispatch` is the entry point, which maps each command to its handler.
 - `transaction` collects the changes of one command in a copy-on-write view of the state.
 - `transitions` lists the allowed status changes of tasks and runs.
-- `nodes`, `autopilot`, `tasks`, `runs`, `redirects`, `schedules`, `objectives`, `cells`, `damage`, `halts` and
-  `access` contain the handlers.
+- `nodes`, `autopilot`, `tasks`, `runs`, `redirects`, `schedules`, `objectives`, `cells`, `damage`, `halts`,
+  `host_settings` and `access` contain the handlers.
 - `open_warnings` records the warnings that the nodes report, and announces their changes.
 - `outbox` turns important events into notifications for external receivers, and keeps each notification until it is
   delivered.

@@ -17,7 +17,7 @@ from raftchaos.cluster.state.autopilot import ChangeAction, ChangeReason, Former
 from raftchaos.cluster.state.registry import Node, NodeIncident, NodeStatus, fit_degraded_reasons
 from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state_machine import commands
-from raftchaos.cluster.state_machine.apply import autopilot, outbox, reverts, transitions
+from raftchaos.cluster.state_machine.apply import autopilot, host_settings, outbox, reverts, transitions
 from raftchaos.cluster.state_machine.apply.access import admitted_key, forget_identity, pin_key, revoke_directory
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common import limits
@@ -85,6 +85,8 @@ def admit_node(transaction: Transaction, command: commands.AdmitNode) -> Command
     if admission.used_bytes(transaction.base) + admission.max_node_bytes(node) > limits.MAX_ACTIVE_STATE_BYTES:
         return results.refuse(results.REFUSED, f"the replicated state has no space for {command.name}")
     _update_former_nodes(transaction, node)
+    if host_settings.take_drain(transaction, node.name):
+        node = replace(node, drained=True)
     transaction.nodes.put(node.name, node)
     pin_key(transaction, command.name, command.key)
     return results.ok()
@@ -132,6 +134,8 @@ def register_node(transaction: Transaction, command: commands.RegisterNode) -> C
             )
     if not transaction.nodes and command.initial_voters is not None:
         autopilot.configure_autopilot(transaction, commands.ConfigureAutopilot(voters=command.initial_voters))
+    if host_settings.take_drain(transaction, node.name):  # The founder of a restored cluster is never admitted.
+        node = replace(node, drained=True)
     transaction.nodes.put(node.name, node)
     data = {"incarnation": node.incarnation, "version": node.version}
     transaction.emit(EventType.NODE_REGISTERED, data, node=node.name)
@@ -268,6 +272,7 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
     if len(transaction.nodes) == 1:
         return results.refuse(results.REFUSED, f"{node.name} is the last node", hint="stop its peer instead")
     _drop_node(transaction, node)
+    transaction.host_settings.drop(node.name)
     revoke_directory(transaction, node.data_directory_id)
     return results.ok(removed=node.name)
 
@@ -290,6 +295,7 @@ def remove_failed_node(transaction: Transaction, command: commands.RemoveFailedN
         removed_index=transaction.context.index,
     )
     _drop_node(transaction, node)
+    host_settings.keep_for_successor(transaction, node.name, drained=node.drained and command.keeps_drain)
     autopilot.remember_former_node(transaction, former_node)
     autopilot.record_change(transaction, node.name, ChangeAction.REMOVED, command.reason)
     if command.reason is ChangeReason.NAME_TAKEN:
@@ -313,10 +319,11 @@ def _drop_node(transaction: Transaction, node: Node) -> None:
 
 
 def _revoke_former_nodes(transaction: Transaction, name: str) -> CommandResult:
-    """Turn the automatic removal of a node into a final one."""
+    """Turn the automatic removal of a node, or its loss in a restore, into a final removal."""
     former_nodes = _former_nodes_named(transaction, name)
-    if not former_nodes:
+    if not former_nodes and name not in transaction.host_settings:
         return _node_not_found(name)
+    transaction.host_settings.drop(name)
     for former_node in former_nodes:
         autopilot.forget_former_node(transaction, former_node.directory)
         revoke_directory(transaction, former_node.directory)

@@ -14,6 +14,7 @@ from raftchaos.cluster.admission import admission
 from raftchaos.cluster.state.cells import CellKey, StoredCell
 from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
 from raftchaos.cluster.state.damage import DamageKey, StoredDamage
+from raftchaos.cluster.state.host_settings import HostSettings
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.open_warnings import OpenWarning
@@ -137,6 +138,7 @@ class Transaction:
     suites = _Table[str, SavedSuite]()
     suite_runs = _Table[str, SuiteRun]()
     finished_suite_runs = _Table[str, SuiteRun]()
+    host_settings = _Table[str, HostSettings]()
 
     def __init__(self, base: ClusterState, context: EntryContext) -> None:
         self.base = base

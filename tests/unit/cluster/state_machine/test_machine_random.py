@@ -22,6 +22,7 @@ from raftchaos.cluster.state.autopilot import ChangeAction, ChangeReason
 from raftchaos.cluster.state.cells import CellHistory
 from raftchaos.cluster.state.damage import Damage
 from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation
+from raftchaos.cluster.state.host_settings import ProxyDefinition
 from raftchaos.cluster.state.objectives import ObjectiveAccess
 from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
 from raftchaos.cluster.state.redirects import SwitchOutcome
@@ -480,6 +481,7 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     bytes | None: st.sampled_from([None, b"", b"cell"]),
     bytes: st.sampled_from([bytes(32), b"", b"x" * 32]),
     list[tuple[Pod, ...]]: st.just([[to_plain(Pod("shop", "web", "uid", "web", "n1"))]]),
+    tuple[ProxyDefinition, ...]: st.just([to_plain(ProxyDefinition("web", "a:1", "a:1", "b:1"))]),
     list[str]: st.lists(_TEXT, max_size=3),
     TargetLoss | None: st.none() | st.tuples(_TEXT, st.integers(0, 9000), st.none() | st.integers(0, 9000)),
     BreachLocation | None: st.none() | st.tuples(*[st.integers(0, 3)] * 3),
