@@ -90,6 +90,7 @@ COMMAND_SECTIONS: dict[str, dict[str, str]] = {
         "audit": "Show the audit trail.",
         "backup": "Save the state of the cluster to a file.",
         "restore": "Create a new cluster of one peer from a saved state.",
+        "rollback": "Return a stopped peer's data to the release before an upgrade.",
         "operator": "Run experiments that are defined as Kubernetes resources.",
     },
     "More": {

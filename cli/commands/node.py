@@ -18,11 +18,11 @@ from raftchaos.cli.views.output import escape, format_value, show, split_camel_c
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.unconfirmed import of_ended_runs
-from raftchaos.common.errors import NotFound, Refused, UsageError
+from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.system.files import absolute_path
+lazy from raftchaos.cli.peers.data_dirs import only_data_dir
 lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.client.messages.cluster import NodeRemovalResponse, NodeView
-lazy from raftchaos.common.identity.local_data_dirs import local_data_dirs
 lazy from raftchaos.node.config import default_data_dir
 lazy from raftchaos.peer.recovery.offline import RecoveryCandidate, force_new_cluster, inspect_directory
 
@@ -52,7 +52,7 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
     Example:
       raftchaos node force-new-cluster --data-dir /var/lib/raftchaos
     """
-    folder = absolute_path(data_dir or (default_data_dir(name) if name else _only_data_dir()))
+    folder = absolute_path(data_dir or (default_data_dir(name) if name else only_data_dir()))
     candidate = inspect_directory(folder)
     if not confirmed:
         _confirm_data_loss(candidate)
@@ -75,15 +75,6 @@ def force_new_cluster_command(data_dir: Path | None, name: str | None, confirmed
         start_advice(candidate.name, folder),
         "then remove the lost nodes, and let new peers join with empty data directories",
     )
-
-
-def _only_data_dir() -> Path:
-    """Return the data directory of this user's only peer on this machine. Raises `UsageError` unless there is one."""
-    data_dirs = local_data_dirs()
-    if len(data_dirs) != 1:
-        found = f"the data directories {', '.join(map(str, data_dirs))}" if data_dirs else "no data directory"
-        raise UsageError(f"found {found} on this machine, expected one", hint="give the peer's folder with --data-dir")
-    return data_dirs[0]
 
 
 def _confirm_data_loss(candidate: RecoveryCandidate) -> None:

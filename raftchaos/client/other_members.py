@@ -89,6 +89,24 @@ def ask_about_other_nodes(data_dirs: Iterable[Path]) -> OtherNodes:
     return OtherNodes(list(faults_by_run.values()), sorted(unknown_members), damaged_books)
 
 
+def ask_members(book: AddressBook) -> list[ClusterStatus]:
+    """Return the status of each other member that responds."""
+
+    async def ask(address: str) -> ClusterStatus | None:
+        with contextlib.suppress(RaftchaosError, TimeoutError):
+            async with asyncio.timeout(_STATUS_TIMEOUT_SECONDS), Client([address], credentials=credentials) as client:
+                return await client.status(other_nodes=False)
+        return None
+
+    async def ask_all() -> list[ClusterStatus | None]:
+        return await asyncio.gather(*map(ask, book.members.values()))
+
+    if not book.members:
+        return []
+    credentials = _credentials(book)
+    return [status for status in asyncio.run(ask_all()) if status is not None]
+
+
 async def _status_if_running(book: AddressBook) -> ClusterStatus | None:
     if book.socket is None or not unix_socket.is_listening(Path(book.socket)):
         return None

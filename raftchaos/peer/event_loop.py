@@ -31,6 +31,7 @@ from raftchaos.node.log_clock import LogClock
 from raftchaos.node.security.identity import PeerIdentity
 from raftchaos.node.wakeups import wait_for_event
 from raftchaos.peer.components.core import build_core
+from raftchaos.peer.conversion.rollback_copy import keep_rollback_copy
 from raftchaos.peer.conversion.upgrade_check import check_upgrade
 from raftchaos.peer.lifecycle.reload import Invocation, Reloader
 from raftchaos.peer.lifecycle.shutdown import await_unwrapped
@@ -79,6 +80,7 @@ def run(
     # Register the fault types of installed plugins.
     packages.load()
     check_upgrade(directory.path)
+    keep_rollback_copy(directory.path)
     _raise_descriptor_limit()
     if settings.insecure:
         LOGGER.warning(

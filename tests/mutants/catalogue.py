@@ -2093,4 +2093,17 @@ MUTANTS = (
         SHAPES,
         "True",
     ),
+    Mutant(
+        "a rollback reverts the faults first",
+        "peer.recovery.rollback:_revert_faults",
+        "open_runs",
+        "unit/peer/recovery/test_rollback.py",
+    ),
+    Mutant(
+        "the copy of a restored vote counts as restored",
+        "raft.storage.hard_state:HardStateFile.copy_to",
+        "file_identity",
+        "unit/peer/recovery/test_rollback.py",
+        "is_copy = False",
+    ),
 )

@@ -11,6 +11,7 @@ Modules:
 - `wire` implements frames. It also provides untyped messages for processes that must start quickly.
 - `frames` sends and receives typed records in frames.
 - `formats` lists the stored formats and their versions, and `migrations` converts earlier versions.
+- `releases` lists the versions of the releases to which a peer can be rolled back.
 - `checksummed` implements the on-disk layout, which detects corruption and torn writes.
 - `files` reads and writes files that hold a single record.
 """

@@ -14,6 +14,8 @@ from raftchaos.common.records.record import unpack
 from raftchaos.common.system.files import corruption_error, read_regular_file, replace_from_reserve, write_atomically
 
 IDENTITY_FILE: Final = "identity.msgpack"
+ROLLBACK_FOLDER: Final = "rolling-back"
+"""The folder with the files that a rollback has yet to move into place. The identity file is the last of them."""
 _HEADERS_BEFORE_0_4_0: Final = tuple(replace(DATA_DIRECTORY, version=version).header for version in (13, 14, 15))
 """The first lines of the identity files of 0.1.0, 0.2.0 and 0.3.0."""
 
@@ -74,6 +76,11 @@ def check_format_versions(data_dir: Path) -> None:
     No file is changed. Damaged or unreadable files are ignored here, because only the code that uses a file knows
     whether raftchaos can run without that file.
     """
+    if (data_dir / ROLLBACK_FOLDER / IDENTITY_FILE).exists():
+        raise UnsupportedFormat(
+            f"a rollback of the data directory {data_dir} was interrupted",
+            hint=RunCommand("complete it", f"raftchaos rollback --data-dir {shlex.quote(str(data_dir))}"),
+        )
     if needs_conversion(data_dir):
         raise UnsupportedFormat(
             f"a release before 0.4.0 wrote the data directory {data_dir}, which has to be converted first",

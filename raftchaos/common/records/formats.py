@@ -119,7 +119,7 @@ DATA_DIRECTORY: Final = Format(
 
 This version also covers the files that have no header of their own: keys, certificates and the audit trail. Increase it
 whenever the version of the replicated state increases, so that a peer refuses an incompatible directory before opening
-the Raft log.
+the Raft log. Then also increase `PEER_PROTOCOL`, and add the last release to `raftchaos.common.records.releases`.
 """
 HALTS: Final = Format("halts", 1, "move the file away, which discards any halts that only this peer knows about")
 """The emergency stops (halts) that are in effect on this peer."""

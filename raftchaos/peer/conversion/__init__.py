@@ -8,4 +8,6 @@ the result. The state machine knows nothing of the former rules.
 - `verdicts` computes the verdict that a task had.
 - `scans` collects the scans, which have no place in the state any more, and `former_scans` saves them.
 - `upgrade_check` checks the data before anything is converted, and `leftover_faults` reverts its faults.
+
+The data of later releases is migrated as it is read. `rollback_copy` copies it before that.
 """

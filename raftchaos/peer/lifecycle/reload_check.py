@@ -33,6 +33,7 @@ from raftchaos.node.proxies.proxy_config import (
 )
 from raftchaos.node.proxies.proxy_manager import read_stored_proxies
 from raftchaos.node.security.identity import PeerIdentity
+from raftchaos.peer.conversion.rollback_copy import check_space_for_copy
 from raftchaos.peer.conversion.upgrade_check import check_upgrade
 from raftchaos.peer.lifecycle.reload import identifying_settings
 from raftchaos.proxy.control.inherited import inherited_proxy_addresses
@@ -56,6 +57,7 @@ def check_settings(settings: PeerSettings, running_peer: tuple[str, str, str]) -
     check_directory_writers(settings.data_dir)
     check_format_versions(settings.data_dir)
     check_upgrade(settings.data_dir)
+    check_space_for_copy(settings.data_dir)
     new_settings = RunningSettings.of(settings)
     running_settings = RunningSettings.from_environment() or new_settings
     _check_changes(running_settings, new_settings)

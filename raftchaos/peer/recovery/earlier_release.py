@@ -96,7 +96,7 @@ def convert_at_start(settings: PeerSettings, token_text: str, clock: Clock) -> N
                 _stage_same_cluster(data_dir, archive / _STAGING, identity, journal)
             else:
                 _stage_join(settings, archive / _STAGING, journal, token_text, clock)
-            asyncio.run(_close_proxies(data_dir))
+            asyncio.run(close_proxies(data_dir))
             _commit(data_dir, archive)
         _move_staged_files(data_dir, archive)
     LOGGER.warning("converted the data directory of an earlier release; the replaced files are in %s", archive)
@@ -151,7 +151,7 @@ def restore_directory(
         restoration = offline.restore(
             saved, target, name=name or identity.name, address=address, clock=clock, add_files=add_files
         )
-        asyncio.run(_close_proxies(source))
+        asyncio.run(close_proxies(source))
         if is_in_place:
             _commit(source, archive)
             _move_staged_files(source, archive)
@@ -310,12 +310,12 @@ def _interrupted_archive(data_dir: Path) -> Path | None:
     return None
 
 
-async def _close_proxies(data_dir: Path) -> None:
-    """End the proxy processes of a killed peer. They would keep their ports, but this release cannot control them."""
+async def close_proxies(data_dir: Path) -> None:
+    """End the proxy processes of a killed peer. They would keep their ports, but obey no other release."""
     socket_path = data_dir / "proxy"
     for path in (socket_path, *draining_socket_paths(socket_path)):
         if pid := listener_pid(path):
-            LOGGER.warning("closing the proxies that an earlier release has left running in the process %d", pid)
+            LOGGER.warning("closing the proxies that a killed peer has left running in the process %d", pid)
             with contextlib.suppress(ProcessLookupError):
                 process = ProxyProcessHandle(pid, None)
                 os.kill(pid, signal.SIGTERM)

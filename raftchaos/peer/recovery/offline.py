@@ -14,6 +14,7 @@ from raftchaos.common.system.clock import Clock
 from raftchaos.common.system.files import write_atomically
 from raftchaos.node.data_directory import DataDirectory, StoredIdentity
 from raftchaos.peer.conversion.former_scans import save_scans
+from raftchaos.peer.conversion.rollback_copy import keep_rollback_copy
 from raftchaos.peer.conversion.scans import scans_in_snapshot
 from raftchaos.peer.conversion.upgrade_check import check_upgrade
 from raftchaos.peer.recovery.initial_state import RestoredState, prepare_restored_state
@@ -63,6 +64,7 @@ def force_new_cluster(data_dir: Path) -> str:
     """
     with _open_directory(data_dir) as (directory, identity):
         check_upgrade(data_dir)
+        keep_rollback_copy(data_dir)
         cluster_id = uuid.uuid4().hex
         raft_files.force_new_cluster(data_dir, name=identity.name, cluster_id=cluster_id)
         directory.adopt_cluster(cluster_id, founds=True)

@@ -35,8 +35,8 @@ logger = logging.getLogger(__name__)
 
 CONTACT_TIMEOUT: Final = 2.0
 """The seconds that a recovering peer waits for the other members to connect, before it assumes that they are down."""
-_TERM_GAP: Final = 1_000_000
-"""The minimum number of terms that a restored peer skips when it resumes as a cluster of one.
+TERM_GAP: Final = 1_000_000
+"""The minimum number of terms that a restored peer skips when it resumes as a cluster of one, or after a rollback.
 
 It exceeds the number of terms that can pass between a backup and its restore.
 """
@@ -234,7 +234,7 @@ class DataLossRecovery:
             # Other members may have joined after the backup and be down now. If this peer reused a term that is in
             # their logs, they would mistake its new entries for entries that they already have, and would not detect
             # the conflict.
-            state.library.adopt_term(state.term + _TERM_GAP + state.rng.randrange(_TERM_GAP))
+            state.library.adopt_term(state.term + TERM_GAP + state.rng.randrange(TERM_GAP))
             logger.warning(
                 "%s continues alone from the restored state. Peers that joined it after the backup must not start "
                 "again with their old data directories",

@@ -103,15 +103,20 @@ class HardStateFile:
             raise
 
     @staticmethod
-    def create(path: Path) -> None:
-        """Write the file of a peer that has never started."""
+    def create(path: Path, state: HardState | None = None) -> None:
+        """Write a new file with this state, or else with that of a peer that has never started."""
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
-            slot = HardState(file_id=file_identity(descriptor)).encode()
+            slot = replace(state or HardState(), file_id=file_identity(descriptor)).encode()
             files.write_all(descriptor, slot.ljust(SLOT_DISTANCE, b"\0") + slot)
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
+
+    def copy_to(self, path: Path) -> None:
+        """Write a copy that counts as restored only if this file does. The caller must rule out that both vote."""
+        is_copy = self.state.file_id != file_identity(self._descriptor)
+        self.create(path, replace(self.state, recovering=self.state.recovering or is_copy))
 
     def _read(self) -> HardState:
         slots = [os.pread(self._descriptor, SLOT_SIZE, offset) for offset in (0, SLOT_DISTANCE)]

@@ -1,4 +1,4 @@
-"""Tests the documented upgrades: of a cluster peer by peer, and from 0.3.0 with a restore.
+"""Tests the documented upgrades, of a cluster peer by peer and from 0.3.0 with a restore, and the rollback.
 
 The previous release is built from its commit. It has an earlier protocol, so the two releases refuse each other. The
 upgraded peers are first a minority that waits, and then a majority that takes over from the old leader.
@@ -9,6 +9,7 @@ import json
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -16,11 +17,13 @@ from typing import Any, Final, NamedTuple
 import pytest
 
 from raftchaos._version import VERSION
+from raftchaos.analytics.recording import storage
 from raftchaos.common.records.formats import PEER_PROTOCOL
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import (
     Cluster,
+    ReadSession,
     injection_counts,
     orchestration,
     outage,
@@ -168,6 +171,17 @@ def upgrade(peer: InstalledPeer, wheel: Path) -> str:
     return peer.type("reload")
 
 
+def freeze(peer: InstalledPeer) -> str:
+    """Keep new tasks from starting, as the first step of an upgrade does, and return the ID of that freeze."""
+    end = time.strftime("%Y-%m-%dT%H:%M", time.localtime(time.time() + 7200))
+    (added,) = json.loads(peer.type("freeze", "add", "--to", end, "--output", "json"))["freezes"]
+    return str(added["id"])
+
+
+def drained_nodes(peer: InstalledPeer) -> set[str]:
+    return {node["name"] for node in peer.get("/api/v1/nodes")["nodes"] if node["drained"]}
+
+
 def assert_refused(result: subprocess.CompletedProcess[str], fragment: str) -> None:
     """Assert that a command has failed with a message that contains the fragment."""
     output = " ".join((result.stdout + result.stderr).split())
@@ -179,6 +193,7 @@ def assert_refused(result: subprocess.CompletedProcess[str], fragment: str) -> N
 def assert_old_majority_works(system: UpgradedCluster, upgraded: InstalledPeer, old: list[InstalledPeer]) -> None:
     """Assert that two old peers run tasks for both command lines."""
     assert system.cluster.leader(among=[*old]).status()["version"] == PREVIOUS_VERSION
+    wait_until(lambda: old[0].get(f"/api/v1/nodes/{upgraded.name}")["status"] == "failed", 60, "the voter is missed")
     for command_line in (old[0], upgraded):
         assert system.run_task(old[0], command_line=command_line) == {peer.name for peer in old}
     assert_refused(upgraded.try_to_type("node", "uncordon", upgraded.name), "no quorum")
@@ -190,7 +205,7 @@ def assert_new_majority_works(system: UpgradedCluster, upgraded: list[InstalledP
     assert leader.status()["version"] == VERSION
     for peer in upgraded:
         wait_until(peer.ready, 60, f"{peer.name} is ready")
-        peer.type("node", "uncordon", peer.name)
+    wait_until(lambda: upgraded[0].get(f"/api/v1/nodes/{old.name}")["status"] == "failed", 60, "the voter is missed")
     for command_line in (upgraded[0], old):
         assert system.run_task(upgraded[0], command_line=command_line) == {peer.name for peer in upgraded}
     upgraded[0].type("objective", "list")
@@ -230,18 +245,14 @@ def test_an_upgrade_peer_by_peer_loses_no_request_and_no_task(
         )
         wait_until(last.injected_faults, 30, "the long task's fault is active")
 
-        first.type("node", "drain", first.name, "--wait")
         assert "It rejoins the cluster when most voters have its protocol" in upgrade(first, wheels.current)
         last.type("task", "pause", "across")
         assert_old_majority_works(system, first, [second, last])
 
-        second.type("node", "drain", second.name, "--wait")
-        second.type("node", "drain", last.name, "--wait")
         assert f"is ready again, with release {VERSION}" in upgrade(second, wheels.current)
         assert_new_majority_works(system, [first, second], last)
 
         assert f"is ready again, with release {VERSION}" in upgrade(last, wheels.current)
-        last.type("node", "uncordon", last.name)
         cluster.wait_ready()
         last.type("task", "resume", "across")
         old_connection = system.web_clients[last.name]
@@ -258,6 +269,111 @@ def test_an_upgrade_peer_by_peer_loses_no_request_and_no_task(
     for peer in order:
         assert " ERROR " not in peer.output()
         assert "Traceback" not in peer.output()
+
+
+def roll_back(peer: InstalledPeer, wheel: Path) -> dict[str, Any]:
+    """Stop a peer, roll back its data, install the wheel, and start it. Return the output of the rollback."""
+    assert peer.stop() == 0
+    result: dict[str, Any] = json.loads(
+        run(peer.programs / "raftchaos", "rollback", "--data-dir", peer.data, "-o", "json")
+    )
+    peer.install(wheel)
+    peer.session = ReadSession()  # The indexes of the later log are gone.
+    peer.start()
+    return result
+
+
+def add_proxy(system: UpgradedCluster, peer: InstalledPeer, name: str) -> int:
+    port = free_port()
+    peer.type("proxy", "add", name, f"127.0.0.1:{port}", f"127.0.0.1:{system.upstream.port}")
+    return port
+
+
+def audit_lines(peer: InstalledPeer) -> list[dict[str, Any]]:
+    return list(peer.get("/api/v1/audit?limit=200")["lines"])
+
+
+def test_a_rollback_keeps_the_proxies_drains_metrics_reports_and_audit_trail(
+    system: UpgradedCluster, wheels: Wheels
+) -> None:
+    cluster = system.cluster
+    first, second, protected = system.peers
+    system.wait_task(cluster.submit(system.document(), first, id="before"), first)
+    ports = [add_proxy(system, peer, "earlier") for peer in system.peers]
+    first.type("node", "drain", protected.name)
+    token = json.loads(first.type("token", "create", "ci", "--role", "viewer", "--output", "json"))["id"]
+    cluster_id = first.status()["cluster"]
+    assert probe(ports[0])[2] == 200
+
+    # An upgrade is given up after its first host, which returns to the others.
+    upgrade(first, wheels.current)
+    assert not roll_back(first, wheels.previous)["isHalted"]
+    cluster.wait_ready(120)
+    assert system.run_task(first, command_line=first) == {first.name, second.name}
+
+    freeze_id = freeze(first)
+    trail = audit_lines(first)
+    for peer in system.peers:
+        upgrade(peer, wheels.current)
+    cluster.wait_ready(120)
+    first.type("freeze", "remove", freeze_id)
+    assert drained_nodes(first) == {protected.name}
+    cluster.wait_task(cluster.submit(system.document(), first, id="later"), TASK_TIMEOUT_SECONDS, first)
+    ports.append(add_proxy(system, first, "later"))
+    first.type("node", "drain", second.name)
+    first.type("token", "revoke", "ci")
+    wait_until(lambda: len({peer.status()["stateHash"] for peer in system.peers}) == 1, 30, "the states are equal")
+
+    for peer in system.peers:
+        result = roll_back(peer, wheels.previous)
+        lost = result["lostSafeguards"]
+        assert (result["release"], lost["drainedNodes"], lost["revokedTokens"]) == (
+            PREVIOUS_VERSION,
+            [second.name],
+            [token],
+        )
+        later_data = peer.data / result["laterData"]
+        assert any('"later"' in file.read_text() for file in later_data.glob("audit/*.jsonl"))
+        assert not list(later_data.rglob("*.key"))
+    cluster.wait_ready(120)
+
+    assert {(peer.status()["version"], peer.status()["cluster"]) for peer in system.peers} == {
+        (PREVIOUS_VERSION, cluster_id)
+    }
+    assert [probe(port)[2] for port in ports] == [200] * len(ports)
+    assert drained_nodes(first) == {protected.name}
+    assert_history_is_intact(system)
+    assert audit_lines(first)[: len(trail)] == trail
+    first.type("freeze", "remove", freeze_id)
+    assert_refused(first.try_to_type("run", system.write(system.document())), "the rollback")
+    first.type("resume")
+    assert system.run_task(first, command_line=first) == {first.name, second.name}
+    assert "resume" in [line.get("kind") for line in audit_lines(first)[len(trail) :]]
+    assert first.stop() == 0
+    assert not list(first.data.glob("recording.unreadable-*"))
+    assert "web" in storage.load(first.data).proxies()
+
+
+def test_a_peer_that_has_stayed_stops_instead_of_diverging_when_the_others_return(
+    system: UpgradedCluster, wheels: Wheels
+) -> None:
+    cluster = system.cluster
+    first, second, stayed = system.peers
+    for peer in system.peers:
+        upgrade(peer, wheels.current)
+    cluster.wait_ready(120)
+    stayed.type("node", "drain", stayed.name)
+
+    for peer in (first, second):
+        roll_back(peer, wheels.previous)
+    for peer in (first, second):
+        wait_until(peer.ready, 120, f"{peer.name} is ready with the previous release")
+    for peer in (first, second):
+        upgrade(peer, wheels.current)
+
+    assert stayed.wait_exit(120) == 5
+    assert "the histories have diverged" in " ".join(stayed.output().split())
+    wait_until(first.ready, 120, "the others continue")
 
 
 def test_a_cluster_of_0_3_0_refuses_a_reload_and_continues_from_its_directories(

@@ -161,6 +161,25 @@ def test_a_peer_skips_and_keeps_a_report_and_a_recording_that_it_cannot_read(clu
     assert report.read_bytes() == b"raftchaos task-report 0\n"
 
 
+def test_a_peer_goes_back_only_if_no_majority_of_other_voters_runs(cluster: Cluster, tmp_path: Path) -> None:
+    peer = cluster.peers["node-1"] = PeerProcess("node-1", tmp_path)
+    copy_directory("0.5.0", "log", peer.data)
+    wait_until(peer.start(extra=INSECURE).ready, 120, "the peer is ready")
+    other = cluster.peers["node-2"] = PeerProcess("node-2", tmp_path)
+    wait_until(other.start(peer.api, INSECURE).ready, 120, "another peer has joined")
+    cluster.wait_ready()
+    assert peer.stop() == 0
+    wait_until(
+        lambda: other.status()["quorum"]["voters"] == ["node-2"] and other.ready(), 60, "the vote is handed over"
+    )
+    refusal = run_raftchaos("rollback", "--data-dir", str(peer.data))
+    assert (refusal.returncode, "two clusters" in " ".join(refusal.stderr.split())) == (5, True), refusal.stderr
+    assert other.stop() == 0
+    rollback = run_raftchaos("rollback", "--data-dir", str(peer.data))
+    assert (rollback.returncode, "install 0.5.0" in rollback.stdout) == (0, True), rollback.stderr
+    assert "no copy" in run_raftchaos("rollback", "--data-dir", str(other.data)).stderr
+
+
 def test_a_peer_that_meets_a_command_of_a_later_release_ends_and_says_so(cluster: Cluster) -> None:
     cluster.start(1)
     peer = cluster["node-1"]
