@@ -18,6 +18,7 @@ lazy from raftchaos.client.messages.cluster import ClusterStatus, ReloadResponse
 lazy from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
 
 _RETURN_TIMEOUT_SECONDS: Final = 60.0
+"""How long the peer may take to be ready again, in addition to the time in which its machine loads the code."""
 _POLL_INTERVAL_SECONDS: Final = 0.2
 
 
@@ -26,8 +27,8 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 def command(peers: str, output: str) -> int:
     """Restart a peer with the code and the configuration file that are installed now, and wait until it is ready.
 
-    The proxies keep their ports and their connections. The peer reverts its faults first, so drain its node if tasks
-    are running. The new code first checks the settings and reserves the new ports. If that fails, the peer continues
+    The proxies keep their ports and their connections. The peer reverts its faults first, so let running tasks end,
+    or pause them. The new code first checks the settings and reserves the new ports. If that fails, the peer continues
     unchanged. If a fault cannot be reverted, the peer does not become ready, and the exit code is 6.
 
     If the new release has another protocol than most voters, the peer relays traffic and waits for their upgrade. The
@@ -35,9 +36,7 @@ def command(peers: str, output: str) -> int:
 
     \b
     Example:
-      raftchaos node drain node-1 --wait
       raftchaos reload
-      raftchaos node uncordon node-1
     """
 
     addresses, _ = select_cluster(peers, allow_fallback=False)
@@ -46,8 +45,11 @@ def command(peers: str, output: str) -> int:
             f"found {len(addresses)} peer addresses, expected the one of the peer to reload",
             hint="give --peer HOST:PORT",
         )
+    started_at = time.monotonic()
     reload = call_peer(peers, lambda client: client.reload(), warn_if_stale=False, allow_fallback=False)
-    status = _wait_for_return(addresses[0], reload)
+    # The start loads the same code as the check has, and then starts the helper processes.
+    timeout = _RETURN_TIMEOUT_SECONDS + 2 * (time.monotonic() - started_at)
+    status = _wait_for_return(addresses[0], reload, timeout)
     if status.ready:
         show(output, status, f"{escape(status.name)} is ready again, with release {escape(status.version)}")
         return 0
@@ -69,7 +71,7 @@ def _own_faults_left_behind(status: ClusterStatus) -> list[UnconfirmedFault]:
     return [fault for fault in faults if fault.node == status.name and not fault.is_node_removed]
 
 
-def _wait_for_return(address: str, reload: ReloadResponse) -> ClusterStatus:
+def _wait_for_return(address: str, reload: ReloadResponse, timeout: float) -> ClusterStatus:
     """Return the status of the peer once it has started again and is ready, or waits for the upgrade of other voters.
 
     A peer that has left a fault behind has until the timeout to revert it.
@@ -83,7 +85,7 @@ def _wait_for_return(address: str, reload: ReloadResponse) -> ClusterStatus:
         incarnation = (await client.node(reload.name)).incarnation
         return await client.status(other_nodes=False), incarnation
 
-    deadline = time.monotonic() + _RETURN_TIMEOUT_SECONDS
+    deadline = time.monotonic() + timeout
     while True:
         time.sleep(_POLL_INTERVAL_SECONDS)
         is_overdue = time.monotonic() > deadline
@@ -102,7 +104,7 @@ def _wait_for_return(address: str, reload: ReloadResponse) -> ClusterStatus:
             problem = "; ".join(status.reasons) or "the cluster has not registered its new start"
         if is_overdue:
             raise Unreachable(
-                f"{reload.name} is not ready {_RETURN_TIMEOUT_SECONDS:g} s after its reload: {problem}",
+                f"{reload.name} is not ready {timeout:.0f} s after its reload: {problem}",
                 hint="read the peer's log. If the peer has exited, start it again: its proxies relay without it for "
                 f"only {limits.PROXY_ORPHAN_TIMEOUT / 60:g} minutes",
             )

@@ -324,8 +324,13 @@ Otherwise, the main process might still be injecting when the lease expires and 
 """
 MAX_RUN_ACTIONS: Final = 32
 """The maximum number of concurrent injections, reverts and reports on one node."""
-RELOAD_CHECK_TIMEOUT: Final = 30.0
-"""Before a reload, the installed code has this long to start and to check the peer's settings."""
+RELOAD_CHECK_TIMEOUT: Final = 300.0
+"""Before a reload, the installed code has this long to start and to check the peer's settings.
+
+That takes about two seconds of CPU time, of which a busy machine may grant only a small share.
+"""
+RELOAD_CHECK_STALL_TIMEOUT: Final = 30.0
+"""A check that uses no CPU time for this long is waiting for something, and is ended."""
 SHUTDOWN_TIMEOUT: Final = 25
 """A stopping peer exits within this time, even if something hangs. The value must be an integer.
 

@@ -191,11 +191,19 @@ class Reloader:
                 start_new_session=True,
             )
             async with asyncio.timeout(limits.RELOAD_CHECK_TIMEOUT):
-                problem = (await spawn.wait_for_output(process, _MAX_CHECK_OUTPUT_BYTES)).strip()
-            if process.returncode == 0:
+                output = await _output_unless_stalled(process)
+            if output is None:
+                problem = f"its check has done nothing for {limits.RELOAD_CHECK_STALL_TIMEOUT:g} s"
+            elif process.returncode == 0:
                 return
+            else:
+                problem = output.strip()
         except TimeoutError:
-            problem = f"its check took more than {limits.RELOAD_CHECK_TIMEOUT:g} s"
+            raise Refused(
+                f"{self._settings.name} continues unchanged, because the check before its reload was still working "
+                f"after {limits.RELOAD_CHECK_TIMEOUT:g} s",
+                hint=f"the machine's load is {os.getloadavg()[0]:.0f}; reload again when it is less busy",
+            ) from None
         except OSError as error:
             problem = f"cannot execute {command[0]}: {error.strerror}"
         raise Refused(
@@ -203,6 +211,33 @@ class Reloader:
             f"{problem.removeprefix('error: ')}",
             hint="correct its installation or its configuration file, and reload again",
         )
+
+
+async def _output_unless_stalled(process: asyncio.subprocess.Process) -> str | None:
+    """Return the output of a process once it has exited. If it stops using the CPU, kill it and return None."""
+    output = asyncio.create_task(spawn.wait_for_output(process, _MAX_CHECK_OUTPUT_BYTES))
+    try:
+        last_cpu_seconds = None
+        while (cpu_seconds := _cpu_seconds(process.pid)) != last_cpu_seconds:
+            last_cpu_seconds = cpu_seconds
+            await asyncio.wait([output], timeout=limits.RELOAD_CHECK_STALL_TIMEOUT)
+            if output.done():
+                return output.result()
+        return None
+    finally:
+        output.cancel()
+        await asyncio.wait([output])
+
+
+def _cpu_seconds(pid: int) -> float:
+    """Return the CPU time of a process and its descendants. The command may be a script that waits for Python."""
+    total = 0.0
+    with contextlib.suppress(psutil.Error):
+        root = psutil.Process(pid)
+        for process in (root, *root.children(recursive=True)):
+            times = process.cpu_times()
+            total += times.user + times.system
+    return total
 
 
 def _read_if_possible(config_file: Path | None) -> bytes | None:
