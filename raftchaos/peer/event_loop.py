@@ -25,6 +25,7 @@ from raftchaos.experiments.validation import validator_pool
 from raftchaos.faults.plugins import packages
 from raftchaos.node.config import PeerSettings
 from raftchaos.node.data_directory import DataDirectory
+from raftchaos.node.joining.former_cluster import note_members
 from raftchaos.node.joining.handover import Handover
 from raftchaos.node.joining.join import open_replica
 from raftchaos.node.log_clock import LogClock
@@ -277,6 +278,8 @@ async def _serve(
             # After an error, the proxies keep relaying as they do after SIGKILL, because the peer is expected back.
             is_stopped = stop_requested.is_set() and not reloader.is_requested
             is_final = is_stopped or is_temporary or peer.core.shutdown_monitor.removed
+            if peer.core.shutdown_monitor.removed:
+                note_members(settings.data_dir, ())
             await _close(peer, with_proxies=is_final, is_reload=reloader.is_requested)
     if reloader.is_requested:
         return

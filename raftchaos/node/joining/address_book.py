@@ -10,6 +10,7 @@ from raftchaos.common.identity.local_data_dirs import remember_data_dir
 from raftchaos.common.identity.unix_socket import server_socket_path
 from raftchaos.node.config import PeerSettings
 from raftchaos.node.context import PeerContext
+from raftchaos.node.joining.former_cluster import note_members
 from raftchaos.node.wakeups import watch_state
 
 LOGGER = logging.getLogger(__name__)
@@ -33,6 +34,7 @@ async def keep_address_book(settings: PeerSettings, peer: PeerContext) -> None:
         book = AddressBook(
             node=peer.name, address=settings.listen, socket=_socket(settings), members=members, tls=_tls_files(settings)
         )
+        await asyncio.to_thread(note_members, settings.data_dir, members.values())
         try:
             await asyncio.to_thread(write_address_book, settings.data_dir, book)
         except (RaftchaosError, OSError) as error:  # The next change brings another attempt.

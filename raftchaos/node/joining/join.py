@@ -52,6 +52,7 @@ from raftchaos.common.records.formats import PEER_PROTOCOL
 from raftchaos.common.system.clock import Clock
 from raftchaos.node.config import PeerSettings
 from raftchaos.node.data_directory import DataDirectory, StoredIdentity
+from raftchaos.node.joining.former_cluster import refuse_second_cluster
 from raftchaos.node.joining.handover import Handover
 from raftchaos.node.joining.join_addresses import ask_in_turn
 from raftchaos.node.joining.peer_replica import PeerReplica
@@ -117,6 +118,8 @@ async def open_replica(
             "an observer cannot create a cluster", hint="name a peer of an existing cluster with --join HOST:PORT"
         )
     else:
+        if not settings.kubernetes_auth:  # A pod has asked its API server.
+            await refuse_second_cluster(directory.path)
         cluster_id = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
         if tls_identity is not None:
             tls_identity.create_cluster_credentials(cluster_id)

@@ -12,6 +12,7 @@ from raftchaos.common.records.files import needs_conversion
 from raftchaos.common.system.files import Permissions, read_text, write_atomically
 from raftchaos.node.config import peer_settings, read_config
 from raftchaos.node.data_directory import read_identity
+from raftchaos.node.joining.former_cluster import note_members
 from raftchaos.peer.recovery.earlier_release import has_to_rejoin
 from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
 from raftchaos.peer.system_service import unit
@@ -47,6 +48,8 @@ def enroll(options: Mapping[str, Any], token: JoinToken | None) -> ClusterStatus
     config = complete_settings({} if old_text is None else read_config(unit.CONFIG_FILE), options)
     settings = peer_settings({"data-dir": SERVICE_DATA_DIR}, config)
     _prepare_data_directory(settings.name, joins=bool(settings.join))
+    if not settings.join:  # The user has asked for a new cluster.
+        note_members(SERVICE_DATA_DIR, ())
     try:
         _write_config(config_text(old_text or "", config))
         if token is not None:

@@ -7,6 +7,7 @@ import shutil
 from pathlib import Path
 from typing import Any
 
+from raftchaos.common.identity.address_book import read_address_book
 from tests.support.processes.cluster_driver import (
     Cluster,
     PeerProcess,
@@ -86,17 +87,26 @@ def _old_members_are_refused_and_new_ones_join(cluster: Cluster, shop: Shop, sur
     address = f"127.0.0.1:{survivor.api}"
     for name in ("node-1", "node-2"):
         wait_until(lambda name=name: _is_failed(survivor, name), 20, f"{name} is failed")
-        assert run_raftchaos("node", "remove", name, "--peer", address).returncode == 0
     assert "node-3" not in old.status()["quorum"]["reachable"]
-    assert [node["name"] for node in survivor.get("/api/v1/nodes")["nodes"]] == ["node-3"]
     old.end()
-    shutil.rmtree(old.data)
-    old.start(survivor.api)
+    _reset(old)
+    wait_until(old.start(survivor.api).ready, 120, "the old member has joined anew")
+    assert run_raftchaos("node", "remove", "node-2", "--peer", address).returncode == 0
+    assert [node["name"] for node in survivor.get("/api/v1/nodes")["nodes"]] == ["node-1", "node-3"]
     cluster.wait_ready()
     assert old in cluster.running(), old.output()
     assert survivor.status()["observers"] == ["node-1"]
     run_experiment(cluster, old)
     shop.wait_clean_of("node-1", "node-3")
+
+
+def _reset(peer: PeerProcess) -> None:
+    """Move away the files that tie a data directory to its cluster, as the guide says."""
+    elsewhere = peer.root / f"{peer.name}-reset"
+    elsewhere.mkdir()
+    for pattern in ("identity*", "raft", "audit", "residence.msgpack", "duplicate"):
+        for path in list(peer.data.glob(pattern)):
+            path.move_into(elsewhere)
 
 
 def _is_failed(peer: PeerProcess, name: str) -> bool:
@@ -171,8 +181,8 @@ def test_each_host_keeps_its_proxies_and_its_drain_if_its_directory_or_its_clust
         assert second.stop() == 0  # A backup also has the proxies of a host that is down.
         run_json("backup", str(tmp_path / "backup"), "--strong", "--peer", f"127.0.0.1:{first.api}")
         assert first.stop() == 0
-        for peer in ports:
-            shutil.rmtree(peer.data)
+        _reset(first)
+        shutil.rmtree(second.data)
         arguments = ("--data-dir", str(first.data), "--name", first.name, "--raft-listen", f"127.0.0.1:{first.raft}")
         restored = run_json("restore", str(tmp_path / "backup"), *arguments)
         assert restored["hosts"] == [{"name": peer.name, "drained": True, "proxies": ["added"]} for peer in ports]
@@ -180,6 +190,17 @@ def test_each_host_keeps_its_proxies_and_its_drain_if_its_directory_or_its_clust
         wait_until(second.start(first.api).ready, 120, "the second host has joined the restored cluster")
         for peer, port in ports.items():
             _assert_drained_and_relaying(peer, port)
+
+
+def test_a_first_peer_that_has_lost_its_directory_founds_no_second_cluster(cluster: Cluster) -> None:
+    first, second, _ = cluster.start(3).running()
+    wait_until(lambda: len(getattr(read_address_book(first.data), "members", ())) == 2, 60, "the members are noted")
+    assert first.stop() == 0
+    shutil.rmtree(first.data)
+    assert first.start().wait_exit(120) == 5
+    assert "second one" in " ".join(first.output().split())
+    wait_until(first.start(second.api).ready, 120, "the first peer has joined anew")
+    assert first.status()["cluster"] == second.status()["cluster"]
 
 
 def test_a_damaged_backup_is_refused(cluster: Cluster, tmp_path: Path) -> None:

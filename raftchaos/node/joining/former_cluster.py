@@ -1,0 +1,64 @@
+"""Keeps a first peer that has lost its data directory from founding a second cluster.
+
+The first peer of a cluster has no `--join`, so its settings alone cannot tell a first start from one after a loss. A
+member therefore also notes the other members outside of its data directory, in its user's state directory.
+"""
+
+import asyncio
+import contextlib
+import hashlib
+import os
+import shlex
+from collections.abc import Collection
+from pathlib import Path
+
+from raftchaos.client.endpoints import is_listening
+from raftchaos.common.errors import Conflict, HostEnvironmentError, UsageError
+from raftchaos.common.hints import RunCommand
+from raftchaos.common.network.address import is_loopback, parse_address
+from raftchaos.common.system.files import state_home, write_atomically
+from raftchaos.common.text import join_names
+
+
+def note_members(data_dir: Path, addresses: Collection[str]) -> None:
+    """Record the API addresses of the other members, or delete the note if there are none.
+
+    Errors are ignored, because a peer in a container usually has no state directory.
+    """
+    with contextlib.suppress(HostEnvironmentError, OSError):
+        note = _note_file(data_dir)
+        if addresses:
+            note.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            write_atomically(note, "".join(f"{address}\n" for address in sorted(addresses)).encode())
+        else:
+            note.unlink(missing_ok=True)
+
+
+async def refuse_second_cluster(data_dir: Path) -> None:
+    """Raise `Conflict` if an empty data directory had a cluster that may still exist.
+
+    A member on another machine may only be down, so its silence proves nothing. A cluster that was all on this machine
+    counts as deleted once none of its peers listens.
+    """
+    try:
+        note = _note_file(data_dir)
+        addresses = (await asyncio.to_thread(note.read_text)).split()
+        hosts = [parse_address(address)[0] for address in addresses]
+    except HostEnvironmentError, OSError, UsageError, ValueError:  # There is no usable note.
+        return
+    if all(map(is_loopback, hosts)) and not any(await asyncio.gather(*map(is_listening, addresses))):
+        return
+    raise Conflict(
+        f"{data_dir} has no data, but its peer was in a cluster with {join_names(addresses)}, "
+        "and would now create a second one",
+        hint=RunCommand(
+            "to join that cluster again, run the command that `raftchaos token create --join` prints there; "
+            "to create a new cluster, first run",
+            f"rm {shlex.quote(str(note))}",
+        ),
+    )
+
+
+def _note_file(data_dir: Path) -> Path:
+    name = hashlib.sha256(os.fsencode(data_dir.absolute())).hexdigest()[:16]
+    return state_home() / "raftchaos-members" / name
