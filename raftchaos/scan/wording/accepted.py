@@ -6,13 +6,15 @@ requests are compared. An entry may also name a suspicion or a gap (`results.ver
 
 import dataclasses
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from functools import partial
+from typing import Annotated, Any, Final
 
-import msgspec
 from msgspec.structs import asdict, replace
 
 from raftchaos.common.errors import UsageError
+from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.errors import Problems
+from raftchaos.common.schema.validator import parse_model
 from raftchaos.common.schema.yaml_loader import read_yaml
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.cases import CaseStatus
@@ -26,39 +28,56 @@ FORMAT_VERSION: Final = 1
 _REPAIR_HINT: Final = "correct the file, or delete it and create it again with --update-accepted"
 
 
-class _AcceptedFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    accepted: tuple[AcceptedEntry, ...] | None
-    """None if the last entry has been deleted by hand."""
-    version: int = FORMAT_VERSION
+class _Entry(SpecModel):
+    """An entry as people edit it. They may leave any field but the fingerprint empty."""
+
+    fingerprint: Annotated[str, "The fingerprint of the finding, as the scan shows it."]
+    description: Annotated[str | None, "What the finding was when it was accepted."] = None
+    reason: Annotated[str | None, "Why the finding is accepted."] = None
+    replay: Annotated[str | None, "The replay ID of the finding."] = None
+    requests: Annotated[list[str] | None, "The requests for which it is accepted."] = None
+
+    def as_accepted(self) -> AcceptedEntry:
+        return AcceptedEntry(
+            fingerprint=self.fingerprint,
+            description=self.description or "",
+            reason=self.reason or "",
+            replay=self.replay or "",
+            requests=tuple(self.requests or ()),
+        )
+
+
+class _AcceptedFile(SpecModel):
+    accepted: Annotated[list[_Entry] | None, "The entries. The last may have been deleted by hand."]
+    version: Annotated[str, "The version of the format."] = str(FORMAT_VERSION)
 
 
 def parse_accepted(text: str, file: str) -> tuple[AcceptedEntry, ...]:
     """Return the entries of an accepted-findings file. An empty file has none.
 
     Raises:
-        InvalidDocument: The text is not valid YAML.
-        UsageError: The text does not have the expected structure, or has an unknown version.
+        InvalidDocument: The text is not valid YAML, or an entry is invalid.
+        UsageError: The text is another kind of file, or has an unknown version.
     """
     problems = Problems()
     documents = read_yaml(text, file, problems, known_fields=["accepted"])
     problems.raise_if_any()
     # The keys are not quoted, because a link may have led to an unrelated file that holds a secret.
-    if any(isinstance(raw.data, dict) and raw.data and "accepted" not in raw.data for raw in documents):
+    if any(not isinstance(raw.data, dict) or "accepted" not in raw.data for raw in documents):
         raise UsageError(f"{file} is not a valid list of accepted findings: it has no `accepted`", hint=_REPAIR_HINT)
     for document in documents:
-        version = document.data.get("version", FORMAT_VERSION) if isinstance(document.data, dict) else FORMAT_VERSION
+        version = document.data.get("version", FORMAT_VERSION)
         if str(version) != str(FORMAT_VERSION):
             raise UsageError(
                 f"{file} has the version {version!r:.20}, expected {FORMAT_VERSION}",
                 hint="use the release of raftchaos that wrote it, or a later one",
             )
-    try:
-        contents = [
-            msgspec.convert(document.as_typed(lambda _: True), _AcceptedFile, strict=False) for document in documents
-        ]
-    except msgspec.ValidationError as error:
-        raise UsageError(f"{file} is not a valid list of accepted findings: {error}", hint=_REPAIR_HINT) from None
-    return tuple(entry for content in contents for entry in content.accepted or ())
+    contents = [
+        parse_model(_AcceptedFile, document.as_typed(lambda _: True), partial(problems.add, document.origin))
+        for document in documents
+    ]
+    problems.raise_if_any()
+    return tuple(entry.as_accepted() for content in filter(None, contents) for entry in content.accepted or ())
 
 
 def with_findings(accepted: Sequence[AcceptedEntry], findings: Sequence[Finding]) -> list[AcceptedEntry]:

@@ -61,6 +61,21 @@ def test_settings_keep_their_spelling(text: str, tmp_path: Path) -> None:
     assert catalog.resources[0].note == text
 
 
+@pytest.mark.parametrize("field", ["description", "reason", "replay", "requests"])
+def test_a_field_of_an_accepted_finding_may_be_left_empty(field: str) -> None:
+    entries = parse_accepted(f"accepted:\n- fingerprint: a\n  {field}:\n", "a.yaml")
+    assert entries == parse_accepted("accepted: [{fingerprint: a}]", "a.yaml")
+
+
+@pytest.mark.parametrize(
+    "mistake", ["  reson: x", "  reason: [x]", "  requests: GET /", "- fingerprint:", "- reason: x"]
+)
+def test_a_mistake_in_an_accepted_finding_is_reported_with_its_line(mistake: str) -> None:
+    with pytest.raises(InvalidDocument, match=r"a\.yaml:3: ") as raised:
+        parse_accepted(f"accepted:\n- fingerprint: a\n{mistake}\n", "a.yaml")
+    assert "delete" not in str(raised.value.hint)
+
+
 def test_accepted_findings_name_their_version() -> None:
     assert accepted_document([]) == {"version": 1, "accepted": []}
     assert parse_accepted("version: 1\naccepted: []", "a.yaml") == parse_accepted("accepted: []", "a.yaml") == ()
