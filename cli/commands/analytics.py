@@ -395,7 +395,7 @@ def forecast(
 @series_options()
 @client_options
 def trend(sources: Sequence[SeriesSource], peers: str, output: str) -> None:
-    """Show whether a series is now rising, falling, flat or oscillating, since when, and how fast.
+    """Show how a series has changed, whether it is now rising, falling, flat or oscillating, and how fast.
 
     The series is given as for `decompose`, but the default range of a recorded metric is the last hour.
 

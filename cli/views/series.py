@@ -105,10 +105,11 @@ def crossing_line(prediction: Forecast, limit: Limit) -> str:
 def trend_parts(estimate: Trend, unit: str) -> list[RenderableType]:
     """Return the summary of a trend, its change points, and a table of its statistics."""
     rows = table(
-        "direction", "confidence", "per hour", "95 % CI", "p", "readings", "independent", right=("confidence",)
+        "since", "direction", "confidence", "per hour", "95 % CI", "p", "readings", "independent", right=("confidence",)
     )
     interval = "unknown" if estimate.rate_low is None else f"{estimate.rate_low:.4g} to {estimate.rate_high:.4g}"
     rows.add_row(
+        "" if estimate.since is None else format_utc(estimate.since),
         estimate.direction,
         f"{100 * estimate.confidence:.1f} %",
         f"{estimate.rate_per_hour:.4g}",

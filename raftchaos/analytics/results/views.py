@@ -138,7 +138,10 @@ class Trend(ApiObject, frozen=True):
     metric: str
     direction: TrendDirection
     since: float | None
-    """The start of the current regime, since which the direction holds. It is null if there are too few readings."""
+    """The time since which the direction holds, or null if there are too few readings.
+
+    It is the start of the current regime, or of the whole period if that regime is both brief and slight.
+    """
     confidence: float
     """The probability that the direction is correct, or 0 if the direction is unknown."""
     rate_per_hour: float

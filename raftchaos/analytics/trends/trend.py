@@ -1,5 +1,8 @@
 """Finds the trend of a series: the direction and rate of its current regime, with their confidence, and its changes.
 
+The summary first says what the series has done over the whole period. A last regime that is both brief and slight says
+nothing about that period, so the direction and the rate are then those of the whole period.
+
 Long series are downsampled first, which bounds the cost of the quadratic Mann-Kendall test.
 
 The test, the rate, its interval and the confidence all use the same correction for autocorrelation, the effective
@@ -10,6 +13,8 @@ readings.
 must be irrelevant.
 """
 
+import bisect
+import dataclasses
 import functools
 import math
 from collections.abc import Sequence
@@ -75,6 +80,8 @@ _OUTLIER_DEVIATIONS = 10.0
 _MAX_OUTLIER_FRACTION = 0.01
 _HEAVY_TAIL_KURTOSIS = 3.0
 """If the residuals' excess kurtosis exceeds this value, the rank-based Mann-Kendall test replaces least squares."""
+_MINOR_SHARE = 0.1
+"""A stretch is brief below this share of the period, and a change is slight below this share of the series' range."""
 _NEARBY_READINGS = 2  # A quoted reading may be this far from the time that it stands for, to avoid a noisy one.
 _HOUR = 3_600.0
 _ROUNDING_TOLERANCE = 1e-9
@@ -171,7 +178,16 @@ def find_trend(
 
     regime = find_regime(readings.positions, readings.values)
     line = find_regime(all_readings.positions, all_readings.values).line if outliers.any() else regime.line
-    trend = replace(_regime_trend(metric, readings, regime), change_points=_change_points(all_readings, line))
+    period_seconds = window.end - float(all_readings.times[0])
+    # An earlier level may have been left out as outliers. It still belongs to the period.
+    begins_late = readings.times[0] - all_readings.times[0] > _MINOR_SHARE * period_seconds
+    course = _course(all_readings, line) if regime.start or begins_late else None
+    if _is_minor(regime):
+        regime = Regime(0, regime.line.slope(readings.positions[0], readings.positions[-1]), regime.line)
+        fit = _fit_whole_period(readings, regime)
+    else:
+        fit = _fit_regime(readings, regime)
+    trend = replace(_regime_trend(metric, readings, regime, fit), change_points=_change_points(all_readings, line))
     cleanup_points = tuple(
         ChangePoint(at=cleanup.at, before=cleanup.before, after=cleanup.after)
         for cleanup in cleanups
@@ -182,6 +198,8 @@ def find_trend(
     context = wording.Context(
         unit=unit,
         seconds=window.end - float(readings.times[regime.start]),
+        period_seconds=period_seconds,
+        course=course,
         change=None if cleanup_points else _latest_change(readings, regime, trend.direction),
         cleanup_count=len(cleanup_points),
         is_seasonal=is_seasonal,
@@ -199,13 +217,61 @@ def _readings(series: Series, adjusted: Floats) -> _Readings:
     return _Readings(times, values, downsample(series.times, series.values - adjusted, series.step)[1], step)
 
 
-def _regime_trend(metric: str, readings: _Readings, regime: Regime) -> Trend:
-    """Return the trend of a regime, without its summary and change points."""
-    positions = readings.positions[regime.start :]
+def _is_minor(regime: Regime) -> bool:
+    """Return whether a regime is brief, and has hardly moved the series, even with the jump at its start."""
+    if regime.start == 0:
+        return False
+    steps = regime.line.steps
+    fitted = regime.line.fitted
+    is_brief = np.ptp(steps[regime.start :]) < _MINOR_SHARE * np.ptp(steps)
+    return bool(is_brief and np.ptp(fitted[regime.start - 1 :]) < _MINOR_SHARE * np.ptp(fitted))
+
+
+def _course(readings: _Readings, line: SegmentedLine) -> wording.Course:
+    """Return the levels at the start and the end of a series, and at its highest and lowest if those stand out."""
+    fitted = line.fitted
+    slight_change = _MINOR_SHARE * float(np.ptp(fitted))
+    lower_end, upper_end = sorted((fitted[0], fitted[-1]))
+    extremes = [
+        index
+        for index in sorted((int(np.argmin(fitted)), int(np.argmax(fitted))))
+        if not lower_end - slight_change <= fitted[index] <= upper_end + slight_change
+    ]
+    observed = readings.values + readings.seasonal
+    bounds = sorted({0, *(position for position, _ in line.breaks), len(fitted)})
+
+    def level_at(index: int) -> float:
+        """Return the reading of the same segment that is closest to the line at `index`."""
+        if readings.seasonal.any():  # A short segment may lie wholly at the top of a season.
+            return closest_reading(observed, fitted[index])
+        segment = bisect.bisect_right(bounds, index)
+        return closest_reading(observed[bounds[segment - 1] : bounds[segment]], fitted[index])
+
+    levels = tuple(map(level_at, (0, *extremes, len(fitted) - 1)))
+    return wording.Course(levels, slight_change)
+
+
+def _fit_whole_period(readings: _Readings, regime: Regime) -> _Fit:
+    """Test the mean slope of a series with breaks. Its bends and jumps count as variation around that slope."""
+    residuals = readings.values - regime.slope.value * readings.positions
+    test = dataclasses.replace(regime_test(regime, readings.values), residuals=residuals - residuals.mean())
+    return _Fit(
+        test, test, significance_level=_REGIME_SIGNIFICANCE_LEVEL, min_effective_size=_MIN_REGIME_EFFECTIVE_SIZE
+    )
+
+
+def _fit_regime(readings: _Readings, regime: Regime) -> _Fit:
     values = readings.values[regime.start :]
     fit = _fit_slope(readings, regime)
     if fit.is_inconclusive and len(values) >= MIN_READINGS:
-        fit = _fit_drift(np.diff(values) / np.diff(positions), fit)
+        return _fit_drift(np.diff(values) / np.diff(readings.positions[regime.start :]), fit)
+    return fit
+
+
+def _regime_trend(metric: str, readings: _Readings, regime: Regime, fit: _Fit) -> Trend:
+    """Return the trend of a regime, without its summary and change points."""
+    positions = readings.positions[regime.start :]
+    values = readings.values[regime.start :]
     level = float(np.median(np.abs(values)))
     steps_per_hour = _HOUR / readings.step
     direction, confidence = _classify(fit, level, float(np.ptp(positions)), steps_per_hour)

@@ -29,6 +29,15 @@ class Change(NamedTuple):
     """Whether the current regime is this change. Otherwise, the change led to the current regime."""
 
 
+class Course(NamedTuple):
+    """What a series with several regimes has done over the whole period."""
+
+    levels: tuple[float, ...]
+    """Readings in the order of time: at the start, at any peak or trough that stands out, and at the end."""
+    slight_change: float
+    """Levels that differ by less are about the same."""
+
+
 class Outlier(NamedTuple):
     """A reading that was left out of a trend."""
 
@@ -43,6 +52,10 @@ class Context:
     unit: str
     seconds: float
     """The length of the current regime."""
+    period_seconds: float
+    """The length of the whole series."""
+    course: Course | None
+    """None if the series has only one regime."""
     change: Change | None
     cleanup_count: int
     is_seasonal: bool
@@ -57,21 +70,47 @@ class Context:
 
 
 def summary(trend: Trend, context: Context) -> str:
-    """Say where a metric is going and since when, and mention its outliers."""
+    """Say what a metric has done over the whole period and where it is going now, and mention its outliers."""
     metric = metric_label(trend.metric)
-    elapsed = duration(context.seconds)
-    change = context.change
-    if change is None or _quantity(context.unit, change.before) == _quantity(context.unit, change.after):
-        sentence = _direction(metric, trend, context)
+    cleanups = f", apart from {cleanup_count(context.cleanup_count)}" if context.cleanup_count else ""
+    if context.course is None:
+        sentence = _direction(metric, "is", trend, context) + cleanups
     else:
-        levels = _from_to(context.unit, change.before, change.after)
-        if change.is_ongoing:
-            sentence = f"{_direction(metric, trend, context)}; it has gone {levels} in the last {elapsed}"
-        else:
-            sentence = f"{metric} went {levels}; in the {elapsed} since then, {_direction('it', trend, context)}"
-    if context.cleanup_count:
-        sentence += f", apart from {cleanup_count(context.cleanup_count)}"
+        period = f"over {duration(context.period_seconds)}, {metric} {_course(context.course, context)}{cleanups}"
+        sentence = f"{period}; {_latest_regime(trend, context.course, context)}"
     return sentence + _outlier_note(trend, context)
+
+
+def _course(course: Course, context: Context) -> str:
+    if context.cleanup_count:  # The levels have been shifted by the clean-ups, so only their difference is real.
+        change = course.levels[-1] - course.levels[0]
+        return f"{'rose' if change >= 0 else 'fell'} by {_difference(context.unit, abs(change))}"
+    quantities = (_quantity(context.unit, level) for level in course.levels)
+    first, *others = (quantity for quantity, _ in itertools.groupby(quantities))
+    seasons = ", apart from its seasons" if context.is_seasonal else ""
+    if not others:
+        return f"stayed at about {first}{seasons}"
+    return f"went from {first} to {', then to '.join(others)}{seasons}"
+
+
+def _latest_regime(trend: Trend, course: Course, context: Context) -> str:
+    """Describe the current regime, and the change that belongs to it unless the course has already shown that."""
+    if context.seconds >= context.period_seconds:
+        return f"on the whole, {_direction('it', 'is', trend, context)}"
+    elapsed = duration(context.seconds)
+    direction = _direction("it", "has been", trend, context)
+    change = context.change
+    if (
+        change is None
+        or context.is_seasonal  # The change includes the seasons, and would seem to contradict the course.
+        or abs(change.before - course.levels[-2]) <= course.slight_change
+        or _quantity(context.unit, change.before) == _quantity(context.unit, change.after)
+    ):
+        return f"for the last {elapsed}, {direction}"
+    levels = _from_to(context.unit, change.before, change.after)
+    if change.is_ongoing:
+        return f"for the last {elapsed}, in which it went {levels}, {direction}"
+    return f"for the last {elapsed}, since it went {levels}, {direction}"
 
 
 def constant(metric: str, value: float, unit: str, *, is_seasonal: bool) -> str:
@@ -86,7 +125,7 @@ def too_few_readings(count: int, needed: int) -> str:
     return f"not enough data: {reading_count(count)}, at least {needed} are needed"
 
 
-def _direction(subject: str, trend: Trend, context: Context) -> str:
+def _direction(subject: str, verb: str, trend: Trend, context: Context) -> str:
     if context.is_too_correlated:
         return f"a longer time range is needed to tell whether {subject} has a trend"
     if trend.direction == "unknown":
@@ -99,13 +138,13 @@ def _direction(subject: str, trend: Trend, context: Context) -> str:
         change = _difference(context.unit, abs(trend.rate_per_hour) * hours)
         if context.unit == PER_MINUTE:
             period = f"every {period.split()[-1]}"  # "3 per minute an hour" is hard to read.
-        return f"{subject} is {trend.direction} by {change} {period} ({confidence})"
+        return f"{subject} {verb} {trend.direction} by {change} {period} ({confidence})"
     if context.is_mostly_zero:
-        return f"{subject} is {trend.direction}: no trend, and most of its readings are 0"
+        return f"{subject} {verb} {trend.direction}: no trend, and most of its readings are 0"
     comparison = "less" if trend.direction == "stable" else "more"
     qualifier = "apart from its seasons " if context.is_seasonal else ""
     variation = f"{qualifier}it varies by {comparison} than {100 * context.volatility_threshold:.0f} % of its median"
-    return f"{subject} is {trend.direction}: no trend, and {variation} ({confidence})"
+    return f"{subject} {verb} {trend.direction}: no trend, and {variation} ({confidence})"
 
 
 def _outlier_note(trend: Trend, context: Context) -> str:

@@ -48,8 +48,8 @@ def test_the_unit_of_a_rate_fits_the_time_span(step: float, phrase: str) -> None
 def test_a_recorded_metric_is_described_with_its_name_and_unit() -> None:
     errors = minutes(0.002 + 0.0026 * np.maximum(np.arange(60) - 39, 0))
     assert find_trend(errors, "error_ratio", unit="ratio").summary == (
-        "error rate is increasing by 0.26 percentage points a minute (99.99 % sure); "
-        "it has gone from 0.2 % to 5.4 % in the last 21 min"
+        "over 60 min, error rate went from 0.2 % to 5.4 %; "
+        "for the last 21 min, it has been increasing by 0.26 percentage points a minute (99.99 % sure)"
     )
 
 
@@ -157,7 +157,10 @@ def test_the_trend_of_a_count_names_its_unit() -> None:
 
 @pytest.mark.parametrize(
     ("begin", "end", "phrase"),
-    [(200, 300, "went from 50 to 80; in the 100 min since then"), (200, 215, "went from 50 to 80 for 15 min")],
+    [
+        (200, 300, "over 5 h, latency went from 50 to 80; for the last 100 min, it has been stable"),
+        (200, 215, "went from 50 to 80 for 15 min"),
+    ],
 )
 def test_a_level_shift_is_a_change_point_and_not_a_trend(begin: int, end: int, phrase: str) -> None:
     """The cases are a deployment that slows requests permanently, and an outage. Neither is an ongoing trend."""
@@ -276,8 +279,47 @@ def test_a_rise_after_a_calm_is_reported_with_its_start() -> None:
     trend = find_trend(disk, "disk")
     assert trend.since == disk.times[200]
     assert trend.summary == (
-        "disk is increasing by 21 an hour (99.99 % sure); it has gone from 59.99 to 94.66 in the last 100 min"
+        "over 5 h, disk went from 60 to 94.66; "
+        "for the last 100 min, it has been increasing by 21 an hour (99.99 % sure)"
     )
+
+
+@pytest.mark.parametrize("sign", [1, -1])
+@pytest.mark.parametrize("seed", sweep(range(10), quick=[0, 1]))
+def test_a_brief_and_slight_turn_leaves_the_direction_of_the_period(seed: int, sign: int) -> None:
+    rng = np.random.default_rng(seed)
+    turn_length = rng.integers(15, 28)
+    levels = np.r_[np.linspace(0, 10, 300 - turn_length), np.linspace(10, rng.uniform(9.5, 9.9), turn_length)]
+    series = minutes(300 + sign * levels + rng.normal(0, 0.01, 300))
+    trend = find_trend(series, "used")
+    assert (trend.direction, trend.since) == ("increasing" if sign > 0 else "decreasing", series.times[0])
+    assert trend.rate_per_hour == pytest.approx(sign * levels[-1] / 5, rel=0.02)
+    assert re.match(rf"over 5 h, used went from 300 to [\d.]+; on the whole, it is {trend.direction} by", trend.summary)
+
+
+@pytest.mark.parametrize(
+    ("levels", "beginning"),
+    [
+        (
+            np.r_[np.linspace(290, 300, 200), np.linspace(300, 299.5, 100)],
+            "over 5 h, used went from 290 to 299.5; for the last 10. min, in which it went from 300 to 299.5, it has",
+        ),
+        (
+            np.r_[np.linspace(290, 300, 280), np.linspace(300, 295, 20)],
+            "over 5 h, used went from 290 to 300, then to 295; for the last 2. min, it has",
+        ),
+    ],
+    ids=["long", "brief and deep"],
+)
+def test_a_turn_that_matters_is_described_after_the_period(levels: Floats, beginning: str) -> None:
+    trend = find_trend(minutes(levels + ar1(300, 0.0, 3) / 1_000), "used")
+    assert trend.direction == "decreasing"
+    assert re.match(f"{beginning} been decreasing", trend.summary), trend.summary
+
+
+def test_a_level_at_the_start_belongs_to_the_period() -> None:
+    values = np.where(np.arange(300) < 60, 20.0, 50.0) + ar1(300, 0.0, 3) / 1_000
+    assert find_trend(minutes(values), "used").summary.startswith("over 5 h, used went from 20 to 50; for the last 4 h")
 
 
 def test_a_steep_curve_is_increasing_although_its_residuals_are_correlated() -> None:
@@ -297,10 +339,13 @@ def test_a_freed_leak_is_a_step_between_observed_values(noise: float, partway: l
     memory = np.round(levels + noise * ar1(len(levels), 0.0, 1), 1)
     trend = find_trend(minutes(memory), "memory_percent", unit="%")
     assert trend.direction in ("stable", "unknown")
-    quoted = re.match(r"memory usage went from ([\d.]+) % to ([\d.]+) %;", trend.summary)
+    quoted = re.match(
+        r"over 5\d min, memory usage went from ([\d.]+) % to ([\d.]+) %, then to ([\d.]+) %;", trend.summary
+    )
     assert quoted is not None, trend.summary
-    assert float(quoted[1]) in memory[43:46]
-    assert float(quoted[2]) in memory[-minutes_since:]
+    assert float(quoted[1]) in memory[:20]
+    assert float(quoted[2]) in memory[43:46]
+    assert float(quoted[3]) in memory[-minutes_since:]
     assert find_regime(np.arange(len(memory), dtype=float), memory).line.fitted[-1] == pytest.approx(40, abs=1)
 
 
