@@ -7,7 +7,7 @@ from typing import Final
 
 import click
 
-from raftchaos.analytics.inputs.timestamps import parse_timestamp
+from raftchaos.analytics.inputs.timestamps import is_year_first, parse_timestamp
 from raftchaos.analytics.results.views import MONTH_SECONDS
 from raftchaos.cli.options import duration_seconds
 from raftchaos.common.errors import UsageError
@@ -19,6 +19,11 @@ def parse_time_option(text: str | None, option: str) -> float | None:
     """Parse a timestamp, or a span before now such as `7d`, or return None if there is none. Raises `UsageError`."""
     if text is None:
         return None
+    if is_year_first(text):
+        raise UsageError(
+            f"found {option} {text!r}, which could be a date or seconds since 1970",
+            hint=f"write a date as 2026-01-31 or 2026-01-31T10:00:00Z, and seconds as {text}.0",
+        )
     try:
         if re.fullmatch(r"([\d.]{1,9}[a-z]+)+", text):
             return time.time() - span_seconds(text)

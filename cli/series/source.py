@@ -6,7 +6,7 @@ A series is a metric that a peer has recorded, a CSV file, or a PromQL range que
 import functools
 import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 lazy import asyncio
@@ -22,6 +22,7 @@ from raftchaos.cli.views.output import print_note
 from raftchaos.common.errors import UsageError
 lazy from raftchaos.analytics.external import ExternalSeries
 lazy from raftchaos.analytics.forecasts.imputation import MAX_STEPS
+lazy from raftchaos.analytics.inputs.csv_files.series import Reading, merge_bursts
 lazy from raftchaos.analytics.inputs.prometheus import read_series
 lazy from raftchaos.cli.series.csv_files import read_file, require_single_series
 lazy from raftchaos.cli.series.prometheus_server import prometheus_client
@@ -104,9 +105,14 @@ class SeriesSource:
                 hint = "give each series its own column, or give --step to average the rows of each step"
                 require_single_series(name, readings, hint)
         return [
-            ExternalSeries(name, [(reading.time, reading.value) for reading in readings], self.step, self.periods)
+            ExternalSeries(name, self._timed_values(readings), self.step, self.periods)
             for name, readings in selected.items()
         ]
+
+    def _timed_values(self, readings: Sequence[Reading]) -> list[tuple[float, float]]:
+        if self.step is None:
+            return merge_bursts(readings)
+        return [(reading.time, reading.value) for reading in readings]
 
 
 def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], Callable[..., None]]:

@@ -1,6 +1,7 @@
 """The types that the parsers of columns share."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 type DateOrder = Literal["dmy", "mdy", "ymd"]
@@ -12,6 +13,23 @@ class Notation(NamedTuple):
 
     date_order: DateOrder | None = None
     decimal_mark: DecimalMark | None = None
+
+
+class Row(NamedTuple):
+    """A row without its trailing empty cells, and the line on which it begins."""
+
+    line: int
+    cells: list[str]
+
+
+@dataclass
+class Table:
+    """A header and its rows of data, each of which has a cell for every name."""
+
+    names: list[str]
+    rows: list[Row] = field(default_factory=list)
+    label_names: frozenset[str] = frozenset()
+    """The columns that hold labels by the definition of the file's format."""
 
 
 class Column(NamedTuple):

@@ -3,14 +3,17 @@
 import itertools
 import math
 import re
+import statistics
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import BinaryIO, Final, NamedTuple
 
-from raftchaos.analytics.inputs.csv_files.cells import CellError, Column, DecimalMark, Notation
+from raftchaos.analytics.inputs.csv_files.bursts import find_bursts
+from raftchaos.analytics.inputs.csv_files.cells import CellError, Column, DecimalMark, Notation, Table
+from raftchaos.analytics.inputs.csv_files.labels import STRAY_REPEAT_SHARE, find_labels
 from raftchaos.analytics.inputs.csv_files.numbers import is_missing, is_number, parse_numbers, proven_mark
-from raftchaos.analytics.inputs.csv_files.table import Table, Tables, read_tables
+from raftchaos.analytics.inputs.csv_files.table import Tables, read_tables
 from raftchaos.analytics.inputs.csv_files.times import (
     has_time_of_day,
     is_date,
@@ -21,17 +24,14 @@ from raftchaos.analytics.inputs.csv_files.times import (
 from raftchaos.common.errors import UsageError
 
 MAX_FILE_BYTES: Final = 128 * 1024 * 1024
-MAX_SERIES: Final = 100
-_LABEL_NAME: Final = re.compile(
-    r"[_ ]*(?:series|metric|name|label|host|instance|node|server|job|pod|service|device|disk|mount|sensor|field)"
-    r"[_ ]?(?:name|point|id)?_*",
-    re.IGNORECASE,
-)
+MAX_SERIES: Final = 1_000
+_OCTET: Final = r"(?:25[0-5]|2[0-4]\d|1?\d?\d)"
+_IP_ADDRESS: Final = re.compile(rf"{_OCTET}(?:\.{_OCTET}){{3}}")
 _SAMPLE_CELLS: Final = 1_000
 _HOUR: Final = 3_600
 _DAY: Final = 86_400
-_STRAY_REPEAT_SHARE: Final = 0.01
-"""The share of times that may occur twice by accident, as when a collector has retried."""
+_MAX_JUMP_RATIO_IN_BURST: Final = 8.0
+"""Noise alone gives about 1.7 for bursts of two readings, and 3.7 for bursts of ten."""
 _MIN_RUN_ROWS: Final = 10
 """Shuffled rows are almost never in order for this long."""
 
@@ -104,6 +104,15 @@ def read_csv(source: BinaryIO, file: str, notation: Notation) -> FileContents:
     return FileContents(name, all_series, list(dict.fromkeys(reader.notes)))
 
 
+class _SortedTable(NamedTuple):
+    """The columns of a table by their roles, and the time of each row."""
+
+    times: Sequence[float]
+    time_column: Column
+    labels: list[Column]
+    values: list[Column]
+
+
 class _SeriesReader:
     """Sorts the columns of a file's tables into times, labels, values and remarks."""
 
@@ -119,24 +128,47 @@ class _SeriesReader:
         split_tables = [self._split_off_times(table) for table in self._tables.tables]
         time_cells = [cell for time_column, _ in split_tables for cell in time_column.cells]
         lines = [line for time_column, _ in split_tables for line in time_column.lines]
-        times = iter(parse_times(Column("time", time_cells, lines), self._notation, self._tables.separator))
-        value_columns = [
-            column
-            for _, columns in split_tables
-            for column in columns
-            if _holds_numbers(column) and not _is_row_number(column, columns)
+        all_times = Column(split_tables[0][0].name, time_cells, lines)
+        times = iter(parse_times(all_times, self._notation, self._tables.separator))
+        tables = [
+            self._sort_columns(list(itertools.islice(times, len(table.rows))), time_column, columns, table.label_names)
+            for table, (time_column, columns) in zip(self._tables.tables, split_tables, strict=True)
         ]
+        value_columns = [column for table in tables for column in table.values]
         if not value_columns:
             raise CellError(lines[0], time_cells[0], "a column of numbers beside the times")
         marks = self._decimal_marks(value_columns)
-        for time_column, columns in split_tables:
-            self._add_table(time_column, list(itertools.islice(times, len(time_column.cells))), columns, marks)
+        for table in tables:
+            self._add_table(table, marks)
         return list(self._series.values())
 
+    def _sort_columns(
+        self, times: Sequence[float], time_column: Column, columns: Sequence[Column], label_names: frozenset[str]
+    ) -> _SortedTable:
+        declared: list[Column] = []
+        numbers: list[Column] = []
+        texts: list[Column] = []
+        for column in columns:
+            if column.name in label_names:
+                declared.append(column)
+            elif not _is_row_number(column, columns):
+                (numbers if _holds_numbers(column) else texts).append(column)
+        label_ids = set(map(id, find_labels(times, declared=declared, texts=texts, numbers=numbers)))
+        for column in texts:
+            if id(column) not in label_ids and (column.name or any(column.cells)):
+                self.notes.append(f"left out the column {column.name!r:.60}, which has no series of numbers.")
+        return _SortedTable(
+            times,
+            time_column,
+            labels=[column for column in columns if id(column) in label_ids],
+            values=[column for column in numbers if id(column) not in label_ids],
+        )
+
     def _decimal_marks(self, value_columns: Sequence[Column]) -> dict[int, DecimalMark | None]:
-        """Return the mark of each column by its `id`. One that proves no mark gets the first that another proves."""
+        """Return the mark of each column by its `id`. One that proves no mark gets that on which the others agree."""
         marks = {id(column): self._notation.decimal_mark or proven_mark(column) for column in value_columns}
-        file_mark = next(filter(None, marks.values()), None)
+        proven_marks = set(filter(None, marks.values()))
+        file_mark = proven_marks.pop() if len(proven_marks) == 1 else None
         return {column_id: mark or file_mark for column_id, mark in marks.items()}
 
     def _split_off_times(self, table: Table) -> tuple[Column, list[Column]]:
@@ -153,24 +185,13 @@ class _SeriesReader:
                 times = times._replace(cells=list(map("{} {}".format, times.cells, clock.cells, strict=True)))
         return times, columns
 
-    def _add_table(
-        self,
-        time_column: Column,
-        times: Sequence[float],
-        columns: Sequence[Column],
-        marks: Mapping[int, DecimalMark | None],
-    ) -> None:
+    def _add_table(self, table: _SortedTable, marks: Mapping[int, DecimalMark | None]) -> None:
         """Add the readings of a table. `marks` has an entry for each column of values."""
-        texts = [column for column in columns if id(column) not in marks and not _is_row_number(column, columns)]
-        label_columns = _label_columns(texts, times)
-        for column in texts:
-            if column not in label_columns and (column.name or any(column.cells)):
-                self.notes.append(f"left out the column {column.name!r:.60}, which has no series of numbers.")
-        labels = [", ".join(cells) for cells in zip(*(column.cells for column in label_columns), strict=True)]
+        times, time_column, label_columns, own_columns = table
+        labels = [", ".join(cells) for cells in zip(*map(_label_texts, label_columns), strict=True)]
         rows_by_label = defaultdict(list)
         for row in range(len(times)):
             rows_by_label[labels[row] if labels else ""].append(row)
-        own_columns = [column for column in columns if id(column) in marks]
         has_dots_in_dates = is_date_with_dots(time_column.cells[0])
         for column, name in zip(own_columns, _distinct_names(own_columns), strict=True):
             mark = marks[id(column)]
@@ -186,7 +207,7 @@ class _SeriesReader:
 
     def _series_named(self, name: str, line: int) -> FileSeries:
         if name not in self._series and len(self._series) == MAX_SERIES:
-            raise CellError(line, name, f"at most {MAX_SERIES} series in a file", "export fewer")
+            raise CellError(line, name, f"at most {MAX_SERIES:,} series in a file", "export fewer")
         return self._series.setdefault(name, FileSeries(name))
 
     def _note_unit(self, series: FileSeries, unit: str, part: Column) -> None:
@@ -200,8 +221,17 @@ class _SeriesReader:
 def _holds_numbers(column: Column) -> bool:
     """Return whether at least half of the first cells that are not missing are numbers. The others are then errors."""
     sample = list(itertools.islice(itertools.filterfalse(is_missing, column.cells), _SAMPLE_CELLS))
+    if all(map(_IP_ADDRESS.fullmatch, sample)):  # The dots of 192.168.100.101 could also group thousands.
+        return False
     number_count = sum(is_number(cell) and not is_date(cell) for cell in sample)
     return number_count > 0 and 2 * number_count >= len(sample)
+
+
+def _label_texts(column: Column) -> Sequence[str]:
+    """Return the labels of a column as the names of series have them. A number says little alone, unlike `CPU 1`."""
+    if column.name and _holds_numbers(column):
+        return [f"{column.name} {cell}" for cell in column.cells]
+    return column.cells
 
 
 def _is_row_number(column: Column, columns: Sequence[Column]) -> bool:
@@ -219,21 +249,6 @@ def _distinct_names(columns: Sequence[Column]) -> list[str]:
     ]
 
 
-def _label_columns(texts: Sequence[Column], times: Sequence[float]) -> list[Column]:
-    """Return the columns of text that tell several series apart, as opposed to remarks."""
-    varying = [column for column in texts if 1 < len(set(column.cells)) <= len(times) / 2]
-    labels = [column for column in varying if _LABEL_NAME.fullmatch(column.name)]
-
-    def count_repeats(columns: Sequence[Column]) -> int:
-        return len(times) - len(set(zip(times, *(column.cells for column in columns), strict=True)))
-
-    for column in varying:
-        repeat_count = count_repeats(labels)
-        if repeat_count > _STRAY_REPEAT_SHARE * len(times) and count_repeats([*labels, column]) < repeat_count:
-            labels.append(column)
-    return labels
-
-
 def check_single_series(name: str, readings: Sequence[Reading], hint: str) -> RepeatedTimes | None:
     """Raise `UsageError` if the readings may be those of several series. If only a few times repeat, return those."""
     present = [reading for reading in readings if not math.isnan(reading.value)]
@@ -245,12 +260,42 @@ def check_single_series(name: str, readings: Sequence[Reading], hint: str) -> Re
                 f"{name} may hold several series: its times begin again in line {restart.line}",
                 hint="give each series its own column or file, or sort the rows if they are one series",
             )
+        _check_bursts(name, present, hint)
         return None
     repeated = RepeatedTimes(first_at[conflicts[0].time], conflicts[0], len(conflicts))
-    is_stray = len(conflicts) <= _STRAY_REPEAT_SHARE * len(present)
+    is_stray = len(conflicts) <= STRAY_REPEAT_SHARE * len(present)
     if not is_stray and not _is_end_of_summer_time(sorted(reading.time for reading in conflicts), sorted(first_at)):
         raise UsageError(f"{name} may hold several series, or its times were rounded: {repeated.example}", hint=hint)
     return repeated
+
+
+def _check_bursts(name: str, readings: Sequence[Reading], hint: str) -> None:
+    """Raise `UsageError` if readings that are moments apart differ far more than those of successive bursts do."""
+    bursts = _bursts_of(readings)
+    if bursts is None:
+        return
+    pairs = [pair for burst in bursts for pair in itertools.pairwise(burst)]
+    jump_within = statistics.fmean(abs(later.value - earlier.value) for earlier, later in pairs)
+    levels = [statistics.fmean(reading.value for reading in burst) for burst in bursts]
+    jump_between = statistics.median(abs(later - earlier) for earlier, later in itertools.pairwise(levels))
+    if jump_within > _MAX_JUMP_RATIO_IN_BURST * jump_between:
+        first, second = max(pairs, key=lambda pair: abs(pair[1].value - pair[0].value))
+        example = f"lines {first.line} and {second.line} have very different values for almost the same time"
+        raise UsageError(f"{name} may hold several series: {example}", hint=hint)
+
+
+def merge_bursts(readings: Sequence[Reading]) -> list[tuple[float, float]]:
+    """Return the time and the value of each reading. Those of one burst get the same time, and count as one."""
+    bursts = _bursts_of(readings)
+    if bursts is None:
+        return [(reading.time, reading.value) for reading in readings]
+    return [(burst[0].time, reading.value) for burst in bursts for reading in burst]
+
+
+def _bursts_of(readings: Sequence[Reading]) -> list[list[Reading]] | None:
+    ordered = sorted(readings)
+    bursts = find_bursts([reading.time for reading in ordered])
+    return None if bursts is None else [ordered[burst] for burst in bursts]
 
 
 def _is_end_of_summer_time(repeated: Sequence[float], times: Sequence[float]) -> bool:

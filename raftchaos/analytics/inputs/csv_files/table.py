@@ -1,6 +1,6 @@
 """Finds the tables in a CSV file: the separator, the header below any titles, and the rows of data.
 
-A row of data is one with a time. A file has several tables if its header recurs, as when exports were concatenated.
+A row of data is one with a time. A file has a table for each different header, as when exports were concatenated.
 """
 
 import csv
@@ -9,10 +9,10 @@ import itertools
 import json
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from raftchaos.analytics.inputs.csv_files.cells import CellError
+from raftchaos.analytics.inputs.csv_files import sadf
+from raftchaos.analytics.inputs.csv_files.cells import CellError, Row, Table
 from raftchaos.analytics.inputs.csv_files.numbers import is_number
 from raftchaos.analytics.inputs.csv_files.times import is_date, is_time_of_day
 
@@ -28,21 +28,6 @@ _TIME_NAME: Final = re.compile(
 )
 _EPOCH: Final = re.compile(r"1\d{9}(?:\d{3}){0,3}(?:[.,]\d+)?")
 """A time from 2001 to 2033, in seconds or a thousandth, millionth or billionth of them."""
-
-
-class Row(NamedTuple):
-    """A row without its trailing empty cells, and the line on which it begins."""
-
-    line: int
-    cells: list[str]
-
-
-@dataclass
-class Table:
-    """A header and its rows of data, each of which has a cell for every name."""
-
-    names: list[str]
-    rows: list[Row] = field(default_factory=list)
 
 
 class Tables(NamedTuple):
@@ -65,6 +50,8 @@ def read_tables(data: bytes) -> Tables:
     if text.count(separator) + max(text.count("\n"), text.count("\r")) > MAX_CELLS:
         raise CellError(1, "a large table", f"at most {MAX_CELLS:,} cells", "export a shorter time range")
     rows = [row for row in _rows(text, separator) if row.line > 1 or not declared]
+    if sadf_tables := sadf.read_tables(rows):
+        return Tables(sadf_tables, sadf.TIME_INDEX, separator, footer=[])
     start = next((index for index, row in enumerate(rows) if _has_time_and_number(row.cells)), None)
     if start is None:
         raise _no_data_error(rows, separator)
@@ -78,7 +65,7 @@ def read_tables(data: bytes) -> Tables:
         early_rows = (row for row in rows[:start] if row.line > header.line and re.search(r"\d", "".join(row.cells)))
         body = [*early_rows, *rows[start:]]
     time_index = _find_time_column(names, rows[start])
-    body = [row for row in body if not row.cells[0].startswith("#") or row.cells == names]
+    body = [row for row in body if not row.cells[0].startswith("#") or _is_header(row, names, time_index)]
     footer: list[Row] = []
     while len(footer) < _MAX_FOOTER_ROWS and len(body) > 1 and not _may_have_time(body[-1], time_index):
         footer.insert(0, body.pop())
@@ -184,14 +171,20 @@ def _may_have_time(row: Row, time_index: int) -> bool:
     return is_date(cell) or (cell[:1].isdigit() and not re.fullmatch(r"\d+ [^\W\d][^\d]*", cell))
 
 
+def _is_header(row: Row, first_names: Sequence[str], time_index: int) -> bool:
+    """Return whether a row names the times as the first header does."""
+    time_name = list(first_names[time_index : time_index + 1])
+    return any(time_name) and row.cells[time_index : time_index + 1] == time_name
+
+
 def _split_at_headers(names: list[str], body: Sequence[Row], time_index: int, separator: str) -> list[Table]:
-    tables = [Table(names)]
-    time_name = names[time_index : time_index + 1]
+    table = Table(names)
+    tables = {tuple(names): table}
     for row in body:
-        if time_name != [""] and row.cells[time_index : time_index + 1] == time_name:
-            tables.append(Table(row.cells))
+        if _is_header(row, names, time_index):
+            table = tables.setdefault(tuple(row.cells), Table(row.cells))
             continue
-        width = len(tables[-1].names)
+        width = len(table.names)
         if len(row.cells) > width:
             hint = (
                 "put numbers with a comma in quotes, or separate the columns by semicolons"
@@ -201,5 +194,5 @@ def _split_at_headers(names: list[str], body: Sequence[Row], time_index: int, se
             raise CellError(row.line, separator.join(row.cells), f"at most {width} columns, as in the header", hint)
         while len(row.cells) < width:
             row.cells.append("")
-        tables[-1].rows.append(row)
-    return [table for table in tables if table.rows]
+        table.rows.append(row)
+    return [table for table in tables.values() if table.rows]

@@ -6,6 +6,7 @@ A time without a zone is taken as UTC. The time of day is split off first, so th
 import functools
 import math
 import re
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
@@ -13,7 +14,7 @@ lazy from dateutil import parser
 
 from raftchaos.analytics.inputs.csv_files.cells import CellError, Column, DateOrder, Notation
 from raftchaos.analytics.inputs.csv_files.numbers import is_number, parse_numbers, proven_mark
-from raftchaos.analytics.inputs.timestamps import epoch_seconds, parse_timestamp
+from raftchaos.analytics.inputs.timestamps import epoch_seconds, is_recent, parse_timestamp, spell_dates
 
 _MAX_TIME_CHARS: Final = 100
 _CLOCK: Final = re.compile(
@@ -36,12 +37,14 @@ _LIKE_DATE: Final = re.compile(
     rf"|{_WEEKDAY}(?:\d\d?(?:\.|st|nd|rd|th)?[ /-][^\W\d]{{3,10}}\.?,?[ /-]\d{{2,4}}"
     rf"|{_MONTH}\.?[ /-]{{1,2}}\d\w*))(?![.\d])[^;|\t]*"
 )
-_DATE_AS_NUMBER: Final = re.compile(
-    r"(1\d|20)\d\d((0[1-9]|1[0-2])([0-3]\d)?)?|20\d\d[01]\d[0-3]\d[0-2]\d([0-5]\d){1,2}"
-)
+_NAMES_SECONDS: Final = re.compile(r"(?<![^\W_])(?:s|secs?|seconds?|epoch|unix ?(?:time\w*)?)(?![^\W_])", re.IGNORECASE)
+_NAMES_ELAPSED_TIME: Final = re.compile(r"[#@_ ]*(?:|t|ts|time ?(?:stamp)?|elapsed(?:[ _]time)?)", re.IGNORECASE)
+"""The names under which a count from 0 is taken for seconds. Under `day` or `time_ms`, it is something else."""
+_MAX_FIRST_COUNT: Final = 999  # More could be a year.
 _SPREADSHEET_DAYS: Final = (32_874, 54_789)
 """The years 1990 to 2050, as the days that a spreadsheet shows for a date without a format."""
 _ROUNDED_NUMBER: Final = re.compile(r"\d(?:[.,]\d{1,5})?E\+\d\d")
+_PLAIN_NUMBER: Final = re.compile(r"[-+]?\d+(?:\.\d*)?(?:[eE][-+]?\d+)?")
 _ORDERS: Final[tuple[DateOrder, ...]] = ("dmy", "mdy", "ymd")
 _EXPECTED_TIME: Final = "a date and a time such as 2026-01-31 10:00:00, or seconds since 1970"
 
@@ -85,6 +88,12 @@ def parse_times(column: Column, notation: Notation, separator: str) -> list[floa
             times[row] = parse_timestamp(cell)
         except ValueError, OverflowError:
             local_times[row] = _split(cell, column.lines[row])
+    # A spreadsheet shows a number for each date that has lost its format, also among others.
+    if numeric_rows := [row for row, cell in enumerate(column.cells) if _PLAIN_NUMBER.fullmatch(cell)]:
+        numbers = Column(
+            column.name, [column.cells[row] for row in numeric_rows], [column.lines[row] for row in numeric_rows]
+        )
+        _parse_epochs(numbers, notation, separator)
     first_rows: dict[str, int] = {}
     for row, local_time in local_times.items():
         first_rows.setdefault(local_time.date, row)
@@ -102,11 +111,6 @@ def _parse_epochs(column: Column, notation: Notation, separator: str) -> list[fl
 
     if numbers.unit:
         raise refuse(_EXPECTED_TIME, 'name the column of the times "time"')
-    if all(map(_DATE_AS_NUMBER.fullmatch, column.cells)):
-        raise refuse("an unambiguous time: these could be dates or seconds since 1970", "write dates as 2026-01-31")
-    if _SPREADSHEET_DAYS[0] <= min(numbers.values) and max(numbers.values) < _SPREADSHEET_DAYS[1]:
-        expected = "an unambiguous time: these could be a spreadsheet's days since 1900, or seconds since 1970"
-        raise refuse(expected, "format the column as a date with a time, and save the file again")
     if all(map(_ROUNDED_NUMBER.fullmatch, column.cells)):
         expected = "a time with all of its digits, which a spreadsheet has rounded away"
         raise refuse(expected, "use the original export, or format the column as a number without decimals")
@@ -116,7 +120,31 @@ def _parse_epochs(column: Column, notation: Notation, separator: str) -> list[fl
             times.append(epoch_seconds(number))
         except ValueError:
             raise CellError(line, cell, _EXPECTED_TIME) from None
+    if not _NAMES_SECONDS.search(column.name):
+        _check_for_dates(column, numbers.values, times)
     return times
+
+
+def _check_for_dates(column: Column, numbers: Sequence[float], times: Sequence[float]) -> None:
+    """Raise `CellError` unless numbers can only be seconds: recent times since 1970, or a count from about 0.
+
+    Dates are written as numbers in too many ways to list: years, weeks, Julian days, and the days of a spreadsheet.
+    """
+    first = min(numbers)
+    last = max(numbers)
+    is_count = _NAMES_ELAPSED_TIME.fullmatch(column.name) and first <= max(_MAX_FIRST_COUNT, last - first)
+    odd_row = None if is_count else next((row for row, time in enumerate(times) if not is_recent(time)), None)
+    if odd_row is None and not spell_dates(numbers):
+        return
+    if _SPREADSHEET_DAYS[0] <= first and last < _SPREADSHEET_DAYS[1]:
+        expected = "an unambiguous time: these could be a spreadsheet's days since 1900, or seconds"
+        remedy = "format the column as a date with a time"
+    else:
+        expected = "an unambiguous time: these could be dates or seconds"
+        remedy = "write times as 2026-01-31 10:00"
+    row = odd_row or 0
+    hint = f'{remedy}, or name the column "time (s)" if it has seconds'
+    raise CellError(column.lines[row], column.cells[row], expected, hint)
 
 
 def _split(cell: str, line: int) -> _SplitTime:

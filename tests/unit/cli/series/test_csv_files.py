@@ -43,3 +43,25 @@ def test_each_column_gets_a_result_in_any_order_of_rows(raftchaos: Callable[...,
     scores = list(csv.DictReader(raftchaos("analytics", "detect", str(file)).out.splitlines()))
     spike = scores[300 + 9]
     assert (spike["series"], spike["value"], float(spike["anomaly_score"]) >= 0.5) == (f"{file}: load", "180.00", True)
+
+
+@pytest.mark.parametrize("second_mount", ["/", "/var"])
+def test_rows_that_are_a_second_apart_keep_their_hourly_step(
+    raftchaos: Callable[..., CliResult], tmp_path: Path, second_mount: str
+) -> None:
+    rows = [
+        f"{T0 + 3600 * hour + delay:.0f},{mount},{20 + hour if mount == '/var' else 10}%\n"
+        for hour in range(72)
+        for delay, mount in enumerate(["/var", second_mount])
+    ]
+    file = tmp_path / "df.csv"
+    file.write_text("time,Mounted on,Use%\n" + "".join(rows))
+    document = json.loads(raftchaos("analytics", "trend", str(file), "-o", "json").out)
+    trends = [entry["trend"] for entry in document.get("series", [document])]
+    assert len(trends) == len({"/var", second_mount})
+    assert (trends[0]["readings"], trends[0]["ratePerHour"]) == (72, pytest.approx(1))
+
+
+@pytest.mark.parametrize("since", ["2026", "20260313", "2026031310"])
+def test_a_date_without_separators_is_no_number_of_seconds(raftchaos: Callable[..., CliResult], since: str) -> None:
+    assert "could be a date or seconds" in raftchaos("analytics", "trend", "a.csv", "--since", since).err

@@ -201,6 +201,63 @@ def test_what_is_ambiguous_or_invalid_is_refused(read: Reader, rows: str, messag
         read("time,value\n" + rows)
 
 
+DATES_AS_NUMBERS: dict[str, Callable[[datetime], str]] = {
+    **{
+        layout: f"{{:{layout}}}".format
+        for date in ("%Y%m%d", "%y%m%d", "%d%m%Y", "%-d%m%Y", "%m%d%Y", "%-m%d%y", "%d%m%y")
+        for layout in (date, f"{date}%H", f"{date}%H%M", f"{date}%H%M%S", f"{date}%H.0")
+    },
+    **{layout: f"{{:{layout}}}".format for layout in ("%Y", "%Y%m", "%Y%j", "%Y%j%H", "%G%V", "%Y%m%d.%H%M")},
+    "fraction of a year": lambda at: f"{1970 + at.timestamp() / 31_556_952:.5f}",
+    "days since 1970": lambda at: f"{at.timestamp() / 86_400:.4f}",
+    "Julian day": lambda at: f"{at.timestamp() / 86_400 + 2_440_587.5:.4f}",
+    "modified Julian day": lambda at: f"{at.timestamp() / 86_400 + 40_587:.4f}",
+}
+
+
+@pytest.mark.parametrize("layout", DATES_AS_NUMBERS)
+def test_no_date_is_taken_for_seconds(read: Reader, layout: str) -> None:
+    rng = random.Random(layout)
+    for _ in range(10):
+        start = START - timedelta(days=rng.randrange(10_000))
+        step = timedelta(hours=rng.choice([1, 24, 168]))
+        rows = "".join(f"{DATES_AS_NUMBERS[layout](start + row * step)},{row}\n" for row in range(40))
+        with pytest.raises(UsageError, match=r":\d+: .* could be (dates|a spreadsheet's days)"):
+            read("time,value\n" + rows)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_seconds_since_1970_are_not_taken_for_dates(read: Reader, seed: int) -> None:
+    rng = random.Random(seed)
+    start = rng.randrange(400_000_000, 4_000_000_000)
+    times = range(start, start + 10**7, rng.choice([1, 10, 60, 300, 3_600, 86_400]))[:100]
+    per_second = rng.choice([1, 1_000])
+    assert read("when,value\n" + "".join(f"{at * per_second},1\n" for at in times)) == {"": [(at, 1) for at in times]}
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [("day,a\n1,1\n2,2", 2), ("time_ms,a\n0,1\n500,2", 2), ("time,a\n2026-03-13,1\n46095,2\n2026-03-15,3", 3)],
+)
+def test_a_number_that_need_not_be_seconds_is_refused(read: Reader, text: str, line: int) -> None:
+    with pytest.raises(UsageError, match=f":{line}: .* an unambiguous time"):
+        read(text)
+
+
+@pytest.mark.parametrize("name", ["time (s)", "uptime_seconds", "epoch"])
+def test_the_name_of_a_column_may_say_that_it_has_seconds(read: Reader, name: str) -> None:
+    assert read(f"{name},a\n20260313,1\n20260314,2") == {"": [(20_260_313, 1), (20_260_314, 2)]}
+
+
+def test_columns_that_disagree_do_not_decide_the_mark_of_another(read: Reader) -> None:
+    with pytest.raises(UsageError, match="clearly the decimal mark"):
+        read("time;a;b;c\n2026-03-13;0.5;0,5;657.096")
+
+
+def test_a_header_may_be_a_comment(read: Reader) -> None:
+    assert read("# host,time,a\nx,2026-03-13,1\n# host,time,b\nx,2026-03-13,2") == {"a": [(T0, 1)], "b": [(T0, 2)]}
+
+
 def test_a_first_row_with_a_broken_time_is_no_header(read: Reader) -> None:
     with pytest.raises(UsageError, match=":2: found 'gestern'"):
         read("Zeit,Wert\ngestern,1\n2026-03-13,2")
@@ -213,8 +270,8 @@ def test_options_decide_what_the_file_leaves_open(read: Reader) -> None:
 
 
 def test_limits(read: Reader, monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(UsageError, match="at most 100 series"):
-        read("1," * 102)
+    with pytest.raises(UsageError, match="at most 1,000 series"):
+        read("1," * 1_002)
     with pytest.raises(UsageError, match="a workbook"):
         read(b"PK\x03\x04")
     monkeypatch.setattr(table, "MAX_CELLS", 10)
