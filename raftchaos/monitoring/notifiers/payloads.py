@@ -8,6 +8,7 @@ run shrinks if the cluster has dropped that run's details meanwhile.
 import hashlib
 import hmac
 import json
+import re
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -19,6 +20,7 @@ from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.common.schema.values import MAX_BODY_CHARS
 from raftchaos.monitoring.notifiers.suite_payloads import describe_run, run_fields, summary_lines
 from raftchaos.monitoring.notifiers.warning_payloads import describe_warning, warning_fields
+from raftchaos.probes.catalog.http_requests import UNIQUE_NAME, UUID_NAME
 from raftchaos.verdicts.wording.sentences import describe_explanation
 
 ID_HEADER: Final = "Raftchaos-Id"
@@ -26,6 +28,8 @@ SIGNATURE_HEADER: Final = "Raftchaos-Signature"
 _LIST_LENGTHS: Final = (3, 2, 1)
 """The lengths to which the lists of a summary are cut in turn. People read it in a chat."""
 _SLACK_ESCAPES: Final = (("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"))
+_PLACEHOLDER_SIGN: Final = re.compile(rf"\$+(?=\{{(?:{UNIQUE_NAME}|{UUID_NAME})\}})")
+"""The sending probe would fill in such a placeholder after the body has been signed, so it loses its dollar sign."""
 
 
 def global_notice_id(cluster: str, notice: Notice) -> str:
@@ -113,7 +117,7 @@ def _first_that_fits(payloads: Iterable[dict[str, Any]], shortest: dict[str, Any
 
 
 def _encode(payload: dict[str, Any]) -> bytes:
-    return json.dumps(payload, ensure_ascii=False).encode("utf-8", "replace")
+    return _PLACEHOLDER_SIGN.sub("", json.dumps(payload, ensure_ascii=False)).encode("utf-8", "replace")
 
 
 def signature(secret: bytes, timestamp: int, body: bytes) -> str:

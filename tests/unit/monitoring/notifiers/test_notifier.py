@@ -69,6 +69,15 @@ async def delivery_error(notifier: Notifier) -> str:
     return str(caught.value)
 
 
+@pytest.mark.parametrize("text", ["/orders/${uuid}", "${unique}", "$${uuid}", "${HOME}"])
+async def test_a_text_that_looks_like_a_placeholder_does_not_break_the_signature(tmp_path: Path, text: str) -> None:
+    async with NotificationReceiver() as receiver:
+        await webhook(tmp_path, receiver.url).send(replace(VERDICT, reason=text))
+    ((headers, body),) = receiver.got
+    parts = dict(part.split("=", 1) for part in headers["Raftchaos-Signature"].split(","))
+    assert parts["v1"] == hmac.new(KEY.encode(), f"{parts['t']}.".encode() + body, hashlib.sha256).hexdigest()
+
+
 async def test_a_webhook_is_signed_and_has_all_fields(tmp_path: Path) -> None:
     async with NotificationReceiver() as receiver:
         notifier = webhook(tmp_path, receiver.url)
