@@ -62,7 +62,7 @@ class WarningReport(Record, frozen=True, kw_only=True):
     quiet_seconds: Count
     """How long the warning has to stay away before it counts as resolved."""
     is_present: bool = True
-    """False while the warning of an objective is away, but not yet for `quiet_seconds`."""
+    """False while the warning of an objective is away, but has not ended yet."""
 
     def __post_init__(self) -> None:
         _check_size(self.node, limits.MAX_NAME_LENGTH)

@@ -169,7 +169,7 @@ def build_survey(
         stored for stored in state.objectives.values() if stored.objective.has_limit and stored.node not in left_out
     )
     survey.unchecked_objectives = [summary for summary in summaries if summary.is_unchecked]
-    unanalyzed = {summary.name for summary in summaries if _awaits_analysis(summary)}
+    unanalyzed = {summary.name for summary in summaries if awaits_analysis(summary)}
     survey.last_warnings = [
         _last_warning(known, own.now)
         for known in state.open_warnings.values()
@@ -178,7 +178,8 @@ def build_survey(
     return survey
 
 
-def _awaits_analysis(summary: ObjectiveSummary) -> bool:
+def awaits_analysis(summary: ObjectiveSummary) -> bool:
+    """Return whether an objective has no series yet, or one without its first model."""
     return not summary.series_count or NoInsightReason.MODEL_PENDING in summary.unknown_counts
 
 

@@ -5,7 +5,7 @@ A warning begins at once, but ends only after it has stayed away for a while, li
 warning that flaps at a steady pace causes three messages, and one more when it stops.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -67,12 +67,19 @@ class WarningTracker:
     _absences: dict[str, _Absence] = field(default_factory=dict)
 
     def changes(
-        self, state: ClusterState, insights: Iterable[Insight], *, boot_time: float, wall_time: float
+        self,
+        state: ClusterState,
+        insights: Iterable[Insight],
+        analyzed_objectives: Set[str],
+        *,
+        boot_time: float,
+        wall_time: float,
     ) -> WarningChanges:
         """Return what the node should report. It is returned again until the state has it.
 
         Args:
             insights: The node's current insights. The state of a metric without one is unknown.
+            analyzed_objectives: The objectives whose records need not stand in for an analysis any longer.
         """
         by_key = {
             warning_key(self.node, insight.objective, _one_line(insight.metric, MAX_METRIC_BYTES)): insight
@@ -91,9 +98,10 @@ class WarningTracker:
             # An endpoint has an insight only while it has a warning.
             is_endpoint = report.objective is None and endpoint_of(report.metric) is not None
             is_resolved = key in by_key or (is_endpoint and has_host_insights)
+            is_superseded = report.objective is not None and (is_resolved or report.objective in analyzed_objectives)
             if cause := self._end_cause(known, boot_time, is_resolved=is_resolved):
                 changes.ended[key] = cause
-            elif is_resolved and report.objective is not None and report.is_present:
+            elif is_superseded and report.is_present:
                 changes.changed.append(WordedWarning(replace(report, node=self.node, is_present=False)))
         self._absences = {
             key: absence

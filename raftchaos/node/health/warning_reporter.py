@@ -14,6 +14,7 @@ from raftchaos.cluster.state_machine.commands import ReportWarnings
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.node.context import PeerContext
 from raftchaos.node.health.own_warnings import AnalystResults
+from raftchaos.node.health.survey import awaits_analysis
 from raftchaos.node.health.warning_changes import WarningChanges, WarningTracker
 
 CHECK_SECONDS: Final = 5.0
@@ -41,7 +42,11 @@ class WarningReporter:
             return
         self._checked_at = clock.boot()
         changes = self._tracker.changes(
-            self._peer.state, self._insights(), boot_time=self._checked_at, wall_time=clock.wall()
+            self._peer.state,
+            self._insights(),
+            self._analyzed_objectives(),
+            boot_time=self._checked_at,
+            wall_time=clock.wall(),
         )
         if changes.changed or changes.ended:
             self._changes = changes
@@ -61,6 +66,10 @@ class WarningReporter:
             except RaftchaosError as error:  # The next check finds the same difference.
                 log.debug("the warnings could not be reported: %s", error)
             self._changes = None
+
+    def _analyzed_objectives(self) -> set[str]:
+        analyses = () if self._analyst.is_down else self._analyst.objectives.values()
+        return {analysis.name for analysis in analyses if not awaits_analysis(analysis.summary(self._peer.name))}
 
     def _insights(self) -> list[Insight]:
         if self._analyst.is_down:

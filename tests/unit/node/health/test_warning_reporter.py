@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis
 from raftchaos.analytics.results.recorded_metrics import with_endpoint
-from raftchaos.analytics.results.views import Insight, InsightStatus
+from raftchaos.analytics.results.views import Insight, InsightStatus, NoInsightReason
 from raftchaos.analytics.spec.objective import ObjectiveKind
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.open_warnings import EndCause
@@ -39,6 +39,7 @@ class Node:
         self.report = AnalystReport()
         self.objectives: dict[str, ObjectiveAnalysis] = {}
         self.is_down = False
+        self.series_without_insight: tuple[SeriesAnalysis, ...] = ()
         self.network = InMemoryNetwork()
         machine = ReplicatedState()
         self.now = asyncio.get_running_loop().time
@@ -67,6 +68,7 @@ class Node:
             for insight in insights
             if insight.objective
         )
+        series += self.series_without_insight
         self.objectives = {"disks": ObjectiveAnalysis(name="disks", kind=ObjectiveKind.SATURATION, series=series)}
         for _ in range(round(seconds / CHECK_SECONDS)):
             await asyncio.sleep(CHECK_SECONDS + 0.001)
@@ -190,6 +192,28 @@ async def test_the_record_of_an_objective_follows_only_material_changes(node: No
     assert known.report.limit_ms == pytest.approx(1000 * (nearer.crossing.expected or 0), abs=1)
     await node.has(of_objective(node.healthy_disk()))
     assert [known.report.is_present for known in node.peer.state.open_warnings.values()] == [False]
+
+
+@pytest.mark.parametrize(
+    ("missing", "stands_in"), [(NoInsightReason.MODEL_PENDING, True), (NoInsightReason.NO_RECENT_READINGS, False)]
+)
+async def test_a_record_stands_in_only_until_its_objective_has_been_analyzed(
+    node: Node, missing: NoInsightReason, stands_in: bool
+) -> None:
+    """The warning of a deleted pod would otherwise return whenever a new pod waits for its first model."""
+    node.register("chat")
+    node.commit(SaveObjectives([objective("disks")]))
+    warning = of_objective(node.disk(600))
+    await node.has(warning)
+    node.series_without_insight = (
+        SeriesAnalysis(metric=warning.metric, current=1, last_reading_at=0, missing=missing),
+    )
+    await node.has(seconds=600)
+    assert [known.report.is_present for known in node.peer.state.open_warnings.values()] == [stands_in]
+    assert len(node.network.log) <= 2 + 2
+    node.series_without_insight = ()
+    await node.has(warning)
+    assert node.kinds == [BEGAN]
 
 
 async def test_warnings_that_find_no_room_cause_no_entries(node: Node) -> None:
