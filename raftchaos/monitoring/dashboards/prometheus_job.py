@@ -12,6 +12,7 @@ Prometheus reads the files of the CA and the token again whenever it uses them, 
 
 import asyncio
 import os
+import re
 import secrets
 import stat
 from dataclasses import dataclass
@@ -41,6 +42,8 @@ _REFRESH_INTERVAL: Final = "15s"
 _TARGETS_PATH: Final = "/api/v1/prometheus/targets"
 _TOKEN_LIFETIME_SECONDS: Final = limits.MAX_TOKEN_LIFETIME
 _TOKEN_NAME_PREFIX: Final = "prometheus-"
+_TOKEN_NAME_BYTES: Final = 4
+_EXPORTED_TOKEN_NAME: Final = re.compile(rf"{_TOKEN_NAME_PREFIX}[0-9a-f]{{{2 * _TOKEN_NAME_BYTES}}}")
 _MAX_TOKEN_FILE_BYTES: Final = 1024
 _CONFIG_FILE: Final = Path("prometheus/raftchaos.yml")
 # A new cluster records its first node and its CA shortly after it has begun to respond.
@@ -250,9 +253,9 @@ async def _ensure_token(
     else:
         _check_writable(file, permissions)  # A token that cannot be stored would stay valid, unused, for a year.
         # Names must be unique, and another folder may hold the token of another Prometheus.
-        name = f"{_TOKEN_NAME_PREFIX}{secrets.token_hex(4)}"
+        name = f"{_TOKEN_NAME_PREFIX}{secrets.token_hex(_TOKEN_NAME_BYTES)}"
         # A token that the user has put into the file may have other uses.
-        replaced_id = earlier.id if earlier is not None and earlier.name.startswith(_TOKEN_NAME_PREFIX) else None
+        replaced_id = earlier.id if earlier is not None and _EXPORTED_TOKEN_NAME.fullmatch(earlier.name) else None
         issued = await client.create_token(name, "viewer", _TOKEN_LIFETIME_SECONDS, replaces=replaced_id)
         text, _, _ = issued.token.partition("@")  # The rest identifies the CA, for raftchaos' own clients.
         token = JobToken(name, issued.expires_ms, is_new=True, is_shared=is_shared)

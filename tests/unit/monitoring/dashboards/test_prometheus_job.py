@@ -112,8 +112,9 @@ async def test_renewed_tokens_stay_valid_until_the_new_one_is_used(exporter: Exp
     assert [await role_of(exporter.secured, token) for token in reversed(tokens)] == ["viewer", None, None]
 
 
-async def test_a_token_that_the_user_has_put_into_the_file_is_not_revoked(exporter: Exporter) -> None:
-    own_token = exporter.secured.token("viewer", seconds=DAY)
+@pytest.mark.parametrize("name", ["grafana", "prometheus-staging"])
+async def test_a_token_that_the_user_has_put_into_the_file_is_not_revoked(exporter: Exporter, name: str) -> None:
+    own_token = exporter.secured.token("viewer", seconds=DAY, name=name)
     exporter.token_file.write_text(own_token)
     await exporter.export()
     assert exporter.token() != own_token
