@@ -21,6 +21,7 @@ from raftchaos.cli.init.earlier_options import (
     SERVICE_RULES,
     read_earlier_application,
     read_earlier_options,
+    recall_with_requests,
     save_options,
 )
 from raftchaos.cli.init.files import has_terminal, print_notes, report_files
@@ -373,7 +374,7 @@ def _recall_scan(folder: Path, typed: Options, *, force: bool) -> tuple[Recalled
     check_trusted(scan_file, {COMMAND_KEY, "compose-options", "flow"}.intersection(scan.kept))
     uses_application = "application" in read_saved_settings(scan_file)
     earlier_application = read_earlier_options(folder, SCANNED_SERVICE, uses_application=uses_application)
-    application = recall(earlier_application, typed_application)
+    application = recall_with_requests(earlier_application, typed_application)
     print_kept([*application.kept, *scan.kept])
     if not select(scan.options, [COMMAND_KEY, "compose"]) and has_compose_file():
         check_overwrite([folder / _CONFIG_FILE_NAME], force)

@@ -2,7 +2,7 @@
 
 import asyncio
 import shlex
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from pathlib import Path
 from typing import Final
 
@@ -120,10 +120,19 @@ def init_all(folder: Path, typed: Options, *, peers: str, output: str, force: bo
         )
     save_options(folder, ALL_SERVICES, common.options)
     suite_file = write_suite_file(folder, consents)
-    if suite_file is None and Consent.RESTART_SERVICE in consents:
-        allow = f"allow: [{Consent.RESTART_SERVICE}]"
-        print_notes([f"a run restarts a broken service only if {folder / SUITE_FILE_NAME} has `{allow}`"])
+    if suite_file is None:
+        print_notes([_suite_consent_note(folder, consents, [recalled[name] for name in system.experiments])])
     _show_result(folder, system, files, suite_file, output)
+
+
+def _suite_consent_note(folder: Path, consents: Set[Consent], written: Sequence[Recalled]) -> str | None:
+    """Return what a given or ended consent means for the user's suite, which `init` does not change."""
+    condition = f"if {folder / SUITE_FILE_NAME} has `allow: [{Consent.RESTART_SERVICE}]`"
+    if Consent.RESTART_SERVICE in consents:
+        return f"a run restarts a broken service only {condition}"
+    if any(Consent.RESTART_SERVICE in consents_of(recalled.earlier_consents) for recalled in written):
+        return f"a run still restarts a broken service {condition}. To withdraw that consent too, edit the file"
+    return None
 
 
 def _write_service(

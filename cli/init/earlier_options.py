@@ -5,6 +5,7 @@ The requests and headers are in `application.yaml`, and the options of a scan in
 """
 
 import re
+import shlex
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,9 +16,12 @@ from raftchaos.cli.remembered_options import (
     NotKept,
     Options,
     OptionsFile,
+    Recalled,
     Rule,
     Setting,
+    forgotten_options,
     parse_options,
+    recall,
 )
 from raftchaos.common.errors import InvalidDocument, UsageError
 lazy from raftchaos.experiments.files.folder import SERVICE_OPTIONS_FILE_NAME
@@ -29,10 +33,11 @@ lazy from raftchaos.onboarding.application_options import (
     request_options,
 )
 lazy from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
-lazy from raftchaos.onboarding.http_request import Json
+lazy from raftchaos.onboarding.http_request import Json, origin_of
 
 _REQUEST: Final = re.compile(r"\s*(?:([A-Za-z]+)\s+)?(?=\S)(?:\w+://)?[^/?\s]*/?(\S*)\s*(\S)?")
 """The method, the path and the beginning of the body in a value of --url."""
+_BEFORE_BARE_PATH: Final = re.compile(r"\s*(?:[A-Za-z]+\s+)?(?=/)")
 
 
 def _method_and_path(request: str) -> object:
@@ -107,7 +112,7 @@ def read_earlier_options(folder: Path, subject: str, *, uses_application: bool =
     section = _migrate(file.sections().get(subject, {}))
     is_recorded = section.pop(_APPLICATION_KEY, None) is not None
     has_pages_of_0_5 = section.pop("pages", False)
-    spec = read_earlier_application(folder) if is_recorded or has_pages_of_0_5 or uses_application else None
+    spec = _read_used_application(folder) if is_recorded or has_pages_of_0_5 or uses_application else None
     if spec is None:
         lost = APPLICATION_RULES if is_recorded else ()  # They went with the application's file.
         return parse_options({name: value for name, value in section.items() if name not in lost}, file.path)
@@ -122,12 +127,38 @@ def read_earlier_options(folder: Path, subject: str, *, uses_application: bool =
     return parse_options(described, folder / APPLICATION_FILE_NAME) | parse_options(section, file.path)
 
 
+def recall_with_requests(earlier: Options, typed: Options) -> Recalled:
+    """Merge options as `recall` does. A typed path may replace the request that has the host, so it takes that over."""
+    earlier_urls = () if "url" in forgotten_options() else earlier.get("url")
+    if not (earlier_urls and typed.get("url")):
+        return recall(earlier, typed)
+    origin = origin_of(earlier_urls[0].split()[1])
+    urls = list(typed["url"])
+    for index, url in enumerate(urls):
+        if (start := _BEFORE_BARE_PATH.match(url)) is None:
+            break  # Further paths belong to the typed host.
+        urls[index] = start[0] + origin + url[start.end() :]
+    return recall(earlier, typed | {"url": urls})
+
+
 def read_earlier_application(folder: Path) -> Json | None:
     """Return the spec in a folder's `application.yaml`, or None if there is no valid one."""
     try:
         return read_application_spec(folder / APPLICATION_FILE_NAME)
     except InvalidDocument, UsageError:  # An invalid file has been edited, so `init` will not replace it.
         return None
+
+
+def _read_used_application(folder: Path) -> Json | None:
+    """Return the spec that holds earlier requests, or None if the user has removed them. Raises `UsageError`."""
+    file = folder / APPLICATION_FILE_NAME
+    spec = read_earlier_application(folder)
+    if spec is None and file.exists() and "url" not in forgotten_options():
+        raise UsageError(
+            f"{file} is not a valid Application, so the earlier requests would be lost",
+            hint=f"correct what `raftchaos validate {shlex.quote(str(file))}` reports, or add --forget url",
+        )
+    return spec
 
 
 def save_options(folder: Path, subject: str, options: Options) -> None:

@@ -19,12 +19,20 @@ lazy from raftchaos.scan.results.scan_result import ScanResult
 
 _FIXED_READ: Final = re.compile(r"GET (/[\w./-]*)")
 """The name of a read whose path has no variable."""
+_REFINEMENTS: Final = {"openapi": ("include", "exclude", "user"), "compose": ("compose-options",)}
+"""The settings of a scan that others depend on, each with those others."""
 
 
 def check_flow_options(typed: Options, options: Options) -> None:
     """Raise `UsageError` unless a run's options fit together, and the typed ones can be saved in a committed file."""
-    if "openapi" not in options and select(options, ["allow-writes", "include", "exclude"]):
+    if "openapi" not in options and select(typed, ["allow-writes", "include", "exclude"]):
         raise UsageError("--allow-writes, --include and --exclude apply only to --openapi")
+    for required, names in _REFINEMENTS.items():
+        if required not in options and (left_over := [name for name in names if name in options.keys() - typed.keys()]):
+            raise UsageError(
+                f"the earlier --{left_over[0]} applies only to --{required}",
+                hint="add " + " ".join(f"--forget {name}" for name in left_over),
+            )
     if any(command_has_credential([flow]) for flow in typed.get("flow", ())):
         hint = "let it read that from the environment, as in --flow './checkout.sh --token $TOKEN'"
         raise UsageError("--flow seems to contain a credential, so it cannot be saved", hint=hint)

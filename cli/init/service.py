@@ -19,6 +19,7 @@ from raftchaos.cli.init.earlier_options import (
     options_file,
     read_earlier_application,
     read_earlier_options,
+    recall_with_requests,
     save_options,
 )
 from raftchaos.cli.init.estimate import estimate_folder, estimate_lines
@@ -31,7 +32,6 @@ from raftchaos.cli.remembered_options import (
     forgotten_options,
     print_ended_consents,
     print_kept,
-    recall,
 )
 from raftchaos.cli.tasks.slow_nodes import print_pause
 from raftchaos.cli.views.output import escape, print_note, show, table
@@ -85,9 +85,11 @@ def init_service(
         Conflict: Files would be replaced without `force`, or the application belongs to another service.
         Refused: The service is not healthy, a node is too slow, or the cluster would refuse all experiments.
     """
+    if len(typed.get("audit", ())) > 1:
+        raise UsageError("found --audit twice, expected it once")
     name = _name_in_folder(folder, name, typed, peers)
     earlier = read_earlier_options(folder, name, uses_application=uses_application(folder, name))
-    recalled = recall(earlier, typed)
+    recalled = recall_with_requests(earlier, typed)
     print_kept(recalled.kept)
     options = recalled.options
     has_pages = "url" in options

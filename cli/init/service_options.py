@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.cli.init.application import health_criteria
-from raftchaos.cli.init.earlier_options import read_earlier_application, read_earlier_options
+from raftchaos.cli.init.earlier_options import read_earlier_application, read_earlier_options, recall_with_requests
 from raftchaos.cli.init.files import print_notes
 from raftchaos.cli.init.service import (
     describes_application,
@@ -19,7 +19,7 @@ from raftchaos.cli.init.service import (
     recalled_application,
     saved_options,
 )
-from raftchaos.cli.remembered_options import Recalled, forgotten_options, recall
+from raftchaos.cli.remembered_options import Recalled, forgotten_options
 from raftchaos.common.errors import Conflict, UsageError
 from raftchaos.common.schema.errors import spelling_hint
 from raftchaos.faults.results.service_map import MappedService, ServiceMap
@@ -56,7 +56,7 @@ class GivenOptions:
             "outage-seconds": self.outage_seconds,
         }
         earlier = read_earlier_options(folder, service, uses_application=uses_application(folder, service))
-        return recall(earlier, {name: value for name, value in typed.items() if value})
+        return recall_with_requests(earlier, {name: value for name, value in typed.items() if value})
 
 
 class OptionsByService(NamedTuple):

@@ -3,6 +3,7 @@
 import contextlib
 import grp
 import os
+import re
 import shlex
 import shutil
 import stat
@@ -224,6 +225,56 @@ def test_values_add_up_and_one_for_the_same_subject_is_replaced(project: Project
     assert [request["path"] for request in spec["requests"]] == ["/login", "/login?page=2"]
     assert spec["headers"] == {"X-Zone": "b", "x-tenant": "c"}
     assert "old.example" not in str(described_files(Path("chaos")))
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (PAGES, f"{SERVICE} --url "),
+        (SCAN, "init --force --url "),
+        (f"{ALL} --url shop=ORIGIN/login", f"{ALL} --url shop="),
+    ],
+)
+def test_a_path_replaces_the_only_request_that_had_a_host(project: Project, first: str, second: str) -> None:
+    given = project.outcome(first)
+    assert project.outcome(f"{second}/login") == given
+
+
+@pytest.mark.parametrize("command", [SERVICE, SCAN])
+def test_a_mistake_in_the_application_loses_no_setting(project: Project, command: str) -> None:
+    given = project.outcome(f"{command} --url ORIGIN/login?page=2 --user {USER} --status 2xx")
+    file = Path("chaos/application.yaml")
+    text = file.read_text()
+    file.write_text(text.replace("requests:", "reqests:"))
+    assert "--forget url" in project.run(command, code=2).err
+    file.write_text(text)
+    assert project.outcome(command) == given
+
+    file.write_text("")
+    project.run(f"{command} --forget url")
+
+
+def test_a_second_audit_is_not_dropped_in_silence(project: Project) -> None:
+    assert "twice" in project.run(f"{SERVICE} --audit {AUDIT} --audit {AUDIT.replace('orders', 'mails')}", code=2).err
+
+
+@pytest.mark.parametrize(
+    ("example", "forgotten"),
+    [("--compose shop --compose-options '-p dev'", "compose"), ("--openapi a.json --exclude /b --user ann", "openapi")],
+)
+def test_the_settings_that_depend_on_a_forgotten_one_are_named(project: Project, example: str, forgotten: str) -> None:
+    without = project.outcome(SCAN)
+    project.run(f"{SCAN} {example}")
+    advice = re.findall(
+        r"--forget [\w-]+", project.run(f"{SCAN} --forget {forgotten}", code=2).err.partition("error:")[2]
+    )
+    assert project.outcome(f"{SCAN} --forget {forgotten} {' '.join(advice)}") == without
+
+
+def test_the_end_of_a_consent_is_not_claimed_for_the_users_suite(project: Project) -> None:
+    project.run(f"{ALL} --allow restartService")
+    assert "still restarts a broken service" in project.run(ALL).err
+    assert "still restarts" not in project.run(ALL).err
 
 
 @pytest.mark.parametrize("credential", [f"--header 'Authorization: Bearer {API_TOKEN}'", f"--user {USER}"])
