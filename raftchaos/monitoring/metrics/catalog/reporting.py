@@ -28,7 +28,7 @@ METRICS: Final = (
         "raftchaos_notifications_dropped_total",
         "counter",
         "notifications",
-        "Notifications that were dropped in favor of newer ones before reaching every receiver",
+        "Notifications that were dropped in favor of newer ones, or abandoned after failed attempts",
         cluster_wide=True,
     ),
     Metric(
