@@ -15,7 +15,8 @@ from raftchaos.common.system.runtime_directory import RUNTIME_DIR_VARIABLE
 from raftchaos.scan.inputs.plan import StartProblem
 from raftchaos.scan.model.cases import Gap
 from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement
-from tests.support.requirements import require
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.requirements import require, require_programs
 from tests.support.services import outbound_service
 from tests.support.services.outbound_service import MAIL_PORT, SERVICE_PORT, WEB_PORT
 from tests.support.terminal import UserTerminal
@@ -58,6 +59,16 @@ class Project(UserTerminal):
         assert (code, error["details"]["problem"]) == (4, StartProblem.TRAFFIC_NOT_ALLOWED), error
         return [line.strip() for line in error["detail"].splitlines()[1:]]
 
+    def open_tunnel(self, destination: str) -> Path:
+        """Return a Unix socket whose first connection leads to a destination."""
+        require_programs("socat")
+        socket = self.folder / "tunnel.sock"
+        self._hosts.start(
+            "ip", "netns", "exec", self._hosts.here, "socat", f"UNIX-LISTEN:{socket}", f"TCP:{destination}"
+        )
+        wait_until(socket.exists, 30, "the tunnel listens")
+        return socket
+
     def received(self) -> Counter[str]:
         """Count the requests and mails that the other machine has got."""
         file = self.folder / "received"
@@ -96,6 +107,13 @@ def test_a_batch_job_only_reads_even_if_it_uses_a_forward_proxy(project: Project
         f"the batch job sends data that the scan cannot read to {WEB}",
     ]
     assert project.received() == {"GET": 1}
+
+
+def test_nothing_enters_a_tunnel_at_a_unix_socket_without_permission(project: Project) -> None:
+    socket = project.open_tunnel(WEB)
+    (line,) = project.refused("--", "curl", "-d", "", "--unix-socket", str(socket), "http://bank.example/")
+    assert line.endswith("tunnel.sock, which may be a tunnel to another machine")
+    assert not project.received()
 
 
 def test_no_mail_of_a_worker_passes_without_permission(project: Project) -> None:
