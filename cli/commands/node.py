@@ -13,6 +13,7 @@ import click
 from raftchaos.cli.completion import complete_node
 from raftchaos.cli.options import CommandGroup, client_options, output_option
 from raftchaos.cli.peers.connection import call_peer
+from raftchaos.cli.views.ca import exposed_key_lines
 from raftchaos.cli.views.nodes import nodes_table, start_advice
 from raftchaos.cli.views.output import escape, format_value, show, split_camel_case, table, to_builtins
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
@@ -245,6 +246,7 @@ def remove(name: str, peers: str, output: str) -> int:
 
     Its peer exits, which closes its proxies. Disable the peer's service afterward, or it is restarted in vain.
     A node that the autopilot has already removed can no longer rejoin after this command.
+    A voter erases the CA's key. If it is down, the cluster replaces the CA.
 
     If the node has not confirmed the revert of a fault, it is removed, but the exit code is 6. The fault stays listed
     until `raftchaos fault dismiss`.
@@ -272,6 +274,8 @@ def remove(name: str, peers: str, output: str) -> int:
         lines.append(
             "if its machine still runs, run `raftchaos fault revert --all` there to revert any remaining faults"
         )
-    data = {"removed": name, "unconfirmedFaults": response.unconfirmed_faults}
-    show(output, data, *lines)
+    data: dict[str, object] = {"removed": name, "unconfirmedFaults": response.unconfirmed_faults}
+    if response.exposed_ca_key is not None:
+        data["exposedCaKey"] = response.exposed_ca_key
+    show(output, data, *lines, *exposed_key_lines(response.exposed_ca_key))
     return exit_code

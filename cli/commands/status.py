@@ -14,6 +14,7 @@ from raftchaos.cli.completion import complete_node
 from raftchaos.cli.options import client_options
 from raftchaos.cli.peers.connection import call_peer, member_fallback
 from raftchaos.cli.views.autopilot import autopilot_text, recent_change_lines
+from raftchaos.cli.views.ca import exposed_key_lines
 from raftchaos.cli.views.nodes import nodes_summary
 from raftchaos.cli.views.objective_insights import objectives_text, unknown_lines
 from raftchaos.cli.views.output import escape, show, table, to_builtins
@@ -158,6 +159,7 @@ def status_notes(status: ClusterStatus) -> list[Any]:
     ]
     if status.halts:
         parts.append("`raftchaos resume` lifts the halt")
+    parts += exposed_key_lines(status.exposed_ca_key)
     parts += [f"[yellow]note[/] {escape(reason)}" for reason in status.reasons]
     parts += [line for group in group_warnings(status.warnings) for line in group.lines()]
     if status.warnings:

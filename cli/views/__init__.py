@@ -7,6 +7,7 @@ and the underlying data to `output.show`, and `--output` selects whether the par
 - `markup` converts style tags such as `[red]` to ANSI sequences without importing the `rich` library.
 - `task`, `nodes` and `faults` describe tasks (submitted experiments), nodes and the catalog of fault types.
 - `series` describes the results of `analytics` for a series.
+- `ca` warns of a CA's key that a removed node may have kept.
 - `dry_run` describes what an experiment would do.
 - `scan` shows the progress and the report of a scan.
 - `progress` shows a running task on stderr, as progress bars or as one line per change.

@@ -16,6 +16,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from aiohttp import web
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from raftchaos.api.interface import PeerServices
 from raftchaos.api.token_replacement import TokenReplacement
@@ -25,6 +26,7 @@ from raftchaos.common.counters.rolling_counter import PerMinuteCounter
 from raftchaos.common.errors import Forbidden, TooManyFailures, Unauthenticated
 from raftchaos.common.http_server.fair_queue import CpuBudget
 from raftchaos.common.identity.callers import CALLER, CERTIFICATE, INSECURE, SERVICE_ACCOUNT, SOCKET, TOKEN, Caller
+from raftchaos.common.identity.certificates import public_key_digest
 from raftchaos.common.identity.roles import Role
 from raftchaos.common.identity.subjects import PEER, peer_mismatch, subject_of
 from raftchaos.common.identity.tokens import API_PREFIX, parse_api_token, verify_secret
@@ -67,6 +69,23 @@ def has_valid_credentials(caller: Caller, state: ClusterState, clock: Clock) -> 
         return token is not None and token.expires_ms > clock.wall() * 1000
     # Only peers use the plain CERTIFICATE method. The certificate of a user has a token ID, and was checked above.
     return caller.auth_method != CERTIFICATE or caller.name in state.nodes
+
+
+def unvouched_key(services: PeerServices, request: web.Request) -> ec.EllipticCurvePublicKey | None:
+    """Return the key of the request's client certificate if its CA is no longer trusted, and otherwise None."""
+    if request.transport is None:
+        raise Unauthenticated("the connection was closed before the caller could be identified")
+    return services.access.unvouched_key(request.transport.get_extra_info("ssl_object"))
+
+
+def _is_key_of(caller: Caller, key: ec.EllipticCurvePublicKey, state: ClusterState) -> bool:
+    """Return whether the cluster has issued a certificate with this caller's name and role for the key."""
+    key_hash = public_key_digest(key)
+    if caller.token:
+        token = state.access.tokens[caller.token]
+        return (token.name, token.role, token.digest.hex()) == (caller.name, caller.role, key_hash)
+    identity = state.access.identities.get(caller.name)
+    return identity is not None and identity.key_hash == key_hash
 
 
 @cache  # Only root and the user of the peer are looked up, but for every request on the Unix socket.
@@ -183,6 +202,9 @@ class Guard:
             caller = await self._caller_from_token(authorization, address)
         elif request.transport is not None and (certificate := request.transport.get_extra_info("peercert")):
             caller = self._caller_from_certificate(certificate, address)
+            key = unvouched_key(self._services, request)
+            if caller is not None and key is not None and not _is_key_of(caller, key, self._services.state):
+                caller = None
             subject = subject_of(certificate)
             if role is Role.OPEN and subject is not None and subject.kind == PEER:
                 return caller  # A removed peer has no rights, but may ask to rejoin.

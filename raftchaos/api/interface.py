@@ -12,16 +12,19 @@ write into an error.
 A *clustered upstream* is a service with several servers, each of which needs its own proxy.
 """
 
+import ssl
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
+
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from raftchaos.analytics.results.collection import CollectionState, QueryCheck, QueryProblem
 from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.analytics.results.views import HealthScore, Insight, NodeWarnings
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.client.messages.access import IssuedToken
-from raftchaos.client.messages.autopilot import RejoinBody
+from raftchaos.client.messages.autopilot import RejoinBody, RejoinResponse
 from raftchaos.client.messages.cluster import HaltResponse, JoinBody, JoinResponse, StateDifference
 from raftchaos.client.messages.faults import ActiveFault
 from raftchaos.client.messages.reverts import RevertConfirmation
@@ -112,6 +115,10 @@ class AccessServices(Protocol):
         """The CAs of `--tls-ca` as PEM, by fingerprint. There are none if the cluster has its own CA, or no TLS."""
         ...
 
+    def unvouched_key(self, connection: ssl.SSLObject) -> ec.EllipticCurvePublicKey | None:
+        """Return the key of a client's certificate if its CA is no longer trusted, and otherwise None."""
+        ...
+
     async def create_token(self, name: str, role: str, seconds: float, replaces: str | None = None) -> IssuedToken:
         """Issue an API token. Its first use revokes the token with the ID `replaces`.
 
@@ -174,6 +181,12 @@ class AdmissionServices(Protocol):
 
         The caller must have checked that the peer's certificate has its name and its data directory.
         """
+        ...
+
+    async def recertify(
+        self, body: RejoinBody, key: ec.EllipticCurvePublicKey, *, is_certificate_expired: bool
+    ) -> RejoinResponse:
+        """Give a certificate to a peer that has missed a rotation, if it may rejoin and the cluster knows its key."""
         ...
 
 

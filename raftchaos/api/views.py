@@ -12,13 +12,22 @@ from raftchaos.analytics.results.recorded_metrics import metric_label
 from raftchaos.analytics.results.views import UncheckedCause
 from raftchaos.api.interface import PeerServices
 from raftchaos.client.messages.autopilot import AutopilotView, MemberChangeView
-from raftchaos.client.messages.cluster import ClusterStatus, HaltView, NodeCounts, NodeView, NotificationCounts
+from raftchaos.client.messages.cluster import (
+    ClusterStatus,
+    ExposedCaKey,
+    HaltView,
+    NodeCounts,
+    NodeView,
+    NotificationCounts,
+)
 from raftchaos.client.messages.faults import FaultTypeView, ProxyView
 from raftchaos.client.next_limits import next_limits_note
+from raftchaos.cluster.state.access import Access
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault, UnconfirmedStatus, left_behind, node_names
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
+from raftchaos.common.identity.certificates import load_certificates, remaining_cross_signings
 from raftchaos.common.schema.json_schema import schema_of
 from raftchaos.common.text import format_names
 from raftchaos.faults.spec.registry import FAULTS
@@ -101,6 +110,7 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         last_index=replica.last_index,
         state_hash=services.state_hash(),
         state_difference=services.state_difference,
+        exposed_ca_key=exposed_ca_key(state.access),
         warnings=survey.warnings,
         objectives=survey.objectives(state.objectives.values()),
         unchecked_nodes=survey.unchecked_nodes,
@@ -119,6 +129,16 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         **envelope_fields,
     )
     return replace(status, next_limits_note=next_limits_note(status))
+
+
+def exposed_ca_key(access: Access) -> ExposedCaKey | None:
+    """Return which removed node may have the key of a trusted CA, and whether a user has to act."""
+    for authority in access.authorities.values():
+        if authority.exposed_by is not None:
+            is_rotating = len(access.authorities) > 1
+            can_cross_sign = remaining_cross_signings(load_certificates(authority.certificate.encode())[0]) > 0
+            return ExposedCaKey(authority.exposed_by, needs_rotation=not (is_rotating or can_cross_sign))
+    return None
 
 
 def _unsafe_reasons(

@@ -140,7 +140,7 @@ class Peer:
             await self.leader.autopilot.hand_over_vote()
         await self.leader.autopilot.hand_over_leadership()
         if self.node.member.certificate_manager is not None:
-            self.node.member.certificate_manager.delete_keys_if_demoted()
+            await self.node.member.certificate_manager.delete_keys_if_demoted()
         # If a fault could not be reverted, the reaper outlives this process and keeps trying.
         await self.node.data_plane.reaper.stop()
 

@@ -5,7 +5,9 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from aiohttp import web
+from msgspec.structs import replace
 
+from raftchaos.api.auth import unvouched_key
 from raftchaos.api.context import Context, await_write, json_response, read_state
 from raftchaos.api.requests import parse_body
 from raftchaos.api.views import autopilot_view
@@ -42,6 +44,9 @@ async def rejoin(context: Context, request: web.Request) -> web.StreamResponse:
     if certificate is not None:
         _check_holder(certificate, body, services.cluster)
         is_expired = ssl.cert_time_to_seconds(certificate["notAfter"]) * 1000 < context.now_ms()
+        if (key := unvouched_key(services, request)) is not None:
+            recertification = services.admission.recertify(body, key, is_certificate_expired=is_expired)
+            return json_response(replace(await await_write(context, recertification), **context.envelope_after_write))
         CALLER.set(Caller(body.name, Role.VIEWER, request.remote or "", CERTIFICATE))
     outcome = await await_write(context, services.admission.readmit(body, is_certificate_expired=is_expired))
     return json_response(RejoinResponse(outcome, **context.envelope_after_write))

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from raftchaos.api.context import Context, await_write, compute_view, json_response
 from raftchaos.api.handlers.queries import node_not_found
 from raftchaos.api.requests import decode_body, parse_body, read_json_body, validate_task_id
-from raftchaos.api.views import node_view, proxy_view
+from raftchaos.api.views import exposed_ca_key, node_view, proxy_view
 from raftchaos.client.messages.cluster import (
     HaltBody,
     JoinBody,
@@ -228,7 +228,8 @@ async def remove_node(context: Context, request: web.Request) -> web.StreamRespo
     name = request.match_info["name"]
     await await_write(context, context.services.remove_node(name))
     faults = unconfirmed_faults(context.services.state, node=name)
-    return json_response(NodeRemovalResponse(name, faults, **context.envelope_after_write))
+    exposure = exposed_ca_key(context.services.state.access)
+    return json_response(NodeRemovalResponse(name, faults, exposure, **context.envelope_after_write))
 
 
 async def promote(context: Context, request: web.Request) -> web.StreamResponse:

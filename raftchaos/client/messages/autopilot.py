@@ -66,3 +66,5 @@ class RejoinResponse(ApiResponse, frozen=True):
     """The answer to a `RejoinBody`."""
 
     outcome: RejoinOutcome
+    certificate: str | None = None
+    """A new chain in PEM format, if the peer has missed a rotation of the CA. It must then ask again with that."""

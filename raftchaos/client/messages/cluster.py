@@ -67,6 +67,14 @@ class StateDifference(ApiObject, frozen=True):
     """The voters that have the same state, if they are a majority. Otherwise it is empty."""
 
 
+class ExposedCaKey(ApiObject, frozen=True):
+    """A trusted certificate authority (CA) whose key may be on the disk of a removed node."""
+
+    node: str
+    needs_rotation: bool
+    """Whether a user must rotate the CA, because it cannot cross-sign. Otherwise it is being replaced."""
+
+
 class ClusterStatus(ApiResponse, frozen=True):
     """A summary of the responding peer and its cluster."""
 
@@ -144,6 +152,8 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The result of the leader's latest comparison of the peers' states. The field is omitted if none differs."""
     failed_observers: tuple[str, ...] = ()
     """The `observers` that have been declared failed. The field is omitted if there are none."""
+    exposed_ca_key: ExposedCaKey | None = None
+    """The field is omitted if no removed node can have the key of a trusted CA."""
 
     def with_reachability(self, nodes: Iterable[NodeView]) -> tuple[NodeView, ...]:
         """Return the nodes, with those that have no current report in this status marked as not reachable.
@@ -218,6 +228,8 @@ class NodeRemovalResponse(ApiResponse, frozen=True):
     removed: str
     unconfirmed_faults: tuple[UnconfirmedFault, ...] = ()
     """The faults that may still be active on the node. They stay listed in the status until they are dismissed."""
+    exposed_ca_key: ExposedCaKey | None = None
+    """The field is omitted if no removed node can have the key of a trusted CA."""
 
 
 class MoveConfirmation(ApiResponse, frozen=True):

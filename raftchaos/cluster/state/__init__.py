@@ -16,6 +16,7 @@ point in time are milliseconds since the Unix epoch.
 - `cells` has the latest results of the cells of the result matrix, and `damage` what a task has left broken.
 - `access` has the tokens and CAs, `objectives` the objectives, and `notices` the undelivered notifications.
 - `open_warnings` has the warnings that have begun and have not ended.
+- `ca_rotation` derives who may have a CA's key, and for whom a rotation waits.
 - `autopilot` has the autopilot's settings, its latest changes, and the nodes that it has removed.
 - `results` defines the result of a command, and `dedup` keeps the latest ones, so that a retry is harmless.
 """

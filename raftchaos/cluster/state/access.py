@@ -17,7 +17,7 @@ class ApiToken(Record, frozen=True):
     name: str
     role: str
     digest: bytes
-    """The SHA-256 hash of the token's secret."""
+    """The SHA-256 hash of the token's secret or, if the token stands for a certificate, of that one's public key."""
     created_ms: Count
     expires_ms: Count
     created_by: str
@@ -48,6 +48,10 @@ class TrustedAuthority(Record, frozen=True):
     fingerprint: str
     certificate: str
     """The CA's certificate in PEM format."""
+    is_cross_signed: bool = False
+    """Whether whoever trusts the previous signer also accepts the certificates of this CA."""
+    exposed_by: str | None = None
+    """The name of the first node that was removed while it may have had the CA's key."""
 
 
 class NodeIdentity(Record, frozen=True):
@@ -63,6 +67,8 @@ class NodeIdentity(Record, frozen=True):
     """The fingerprint of the CA that issued the node's certificate."""
     key_hash: str = ""
     """The SHA-256 hash of the node's public key, or empty if the cluster has signed no certificate for it."""
+    may_have_ca_key: bool | None = None
+    """True from before the node asks for a CA's key until it has erased all. None if it has not reported this yet."""
 
 
 class Access(Record, frozen=True):

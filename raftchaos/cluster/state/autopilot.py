@@ -92,6 +92,8 @@ class FormerNode(Record, frozen=True):
     observer_only: bool
     removed_index: Count
     """The log index of the removal."""
+    exposed_ca_ms: Count | None = None
+    """The time of the removal if the node may have had the CA's key, and otherwise None."""
 
 
 class AutopilotState(Record, frozen=True):

@@ -183,6 +183,8 @@ class RemoveNode(Command, frozen=True):
 
     name: str
     directory: str = ""
+    exposes_ca_key: bool = False
+    """Whether the node may still have the key of a CA, which must then be replaced."""
 
 
 class RemoveFailedNode(LeaderCommand, frozen=True):
@@ -194,6 +196,8 @@ class RemoveFailedNode(LeaderCommand, frozen=True):
     """With `NAME_TAKEN`, the node's certificate is revoked. Otherwise the node may rejoin."""
     keeps_drain: bool = False
     """Whether the node's drain passes to the next node of its name. It did not in the logs of 0.5.0 and earlier."""
+    exposes_ca_key: bool = False
+    """Whether the node may still have the key of a CA, which must then be replaced."""
 
 
 class RecordVoterChange(LeaderCommand, frozen=True):
@@ -694,6 +698,8 @@ class TrustAuthority(Command, frozen=True):
     fingerprint: str
     certificate: str
     replaces_all: bool = False
+    cross_signer: str | None = None
+    """The fingerprint of the exposed signer that has cross-signed this CA, if the leader replaces it by itself."""
 
 
 class SignWith(Command, frozen=True):
@@ -718,6 +724,9 @@ class ReportIdentity(Command, frozen=True):
     incarnation: Count
     trusted_fingerprints: list[str]
     issuer: str
+    key_hash: str | None = None
+    """The SHA-256 hash of the node's public key, which no admission has recorded for the founder."""
+    may_have_ca_key: bool | None = None
 
 
 class NoticesDelivered(Command, frozen=True):

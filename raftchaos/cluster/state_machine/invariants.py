@@ -261,7 +261,7 @@ def _check_sizes(state: ClusterState) -> Iterator[str]:
         # Expired tokens are kept too, up to the same limit as unexpired ones.
         ("API tokens", len(state.access.tokens), 2 * limits.MAX_API_TOKENS),
         ("join tokens", len(state.access.join_tokens), 2 * limits.MAX_JOIN_TOKENS),
-        ("trusted CAs", len(state.access.authorities), 2),
+        ("trusted CAs", len(state.access.authorities), limits.MAX_TRUSTED_AUTHORITIES),
         ("revoked data directories", len(state.access.revoked_directories), limits.MAX_REVOKED_DIRECTORIES),
     )
     yield from (

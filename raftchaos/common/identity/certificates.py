@@ -1,5 +1,9 @@
 """The cluster's certificate authority (CA) and the certificates that it signs (X.509, EC P-256).
 
+A *chain* consists of a holder's certificate, the cross-certificates that lead from its CA to that CA's predecessors,
+and the self-signed certificates of the CA and of its predecessors. Each part is ordered from new to old. The
+cross-certificates come first, because OpenSSL follows the first issuer that it finds. Most CAs have no predecessors.
+
 This module reads no clock. Callers pass times as seconds since the Unix epoch.
 """
 
@@ -17,6 +21,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from cryptography.x509.verification import PolicyBuilder, Store, VerificationError
 
 from raftchaos.common.errors import DataCorrupt, Refused, UsageError
 from raftchaos.common.identity.subjects import ORGANIZATION, PEER, SCHEME, Subject
@@ -37,6 +42,9 @@ RENEWAL_FRACTION: Final = 0.5  # A certificate is renewed after this fraction of
 ANY_PEER_NAME: Final = "peer.raftchaos.invalid"
 """A name in the certificate of every peer. With it, a third-party client can verify that it has reached some peer of
 the cluster, without knowing which. No real host has a name in this domain (RFC 6761)."""
+MAX_CROSS_SIGNINGS: Final = 32
+"""How many generations of successors a new CA allows. Each adds 1 KB to a handshake, and two of the hundred checks of
+signatures after which Go's clients give up."""
 MAX_HOST_NAMES: Final = 16
 _MAX_HOST_NAME_LENGTH: Final = 253  # See RFC 1035.
 _HOST_NAME_PATTERN: Final = re.compile(
@@ -106,10 +114,11 @@ def check_chain(
 ) -> None:
     """Raise `Refused` unless the first certificate in `chain` (PEM) has this subject and public key.
 
-    It must also be signed by the second certificate in the chain, which must be one of the `trusted` CAs.
+    It must also be signed by the CA in the chain, which must be one of the `trusted` CAs.
     """
     certificates = load_certificates(chain.encode(), "the certificate")
-    leaf, *issuers = certificates
+    leaf = certificates[0]
+    issuers = authorities_in(certificates)
     if not issuers or issuers[0] not in trusted:
         raise Refused("the certificate is not signed by a CA that is trusted here")
     try:
@@ -122,6 +131,36 @@ def check_chain(
     ]
     if leaf.public_key() != key or subject_uris != [subject.uri]:
         raise Refused("the certificate is for another peer, or for another key")
+
+
+def authorities_in(chain: Sequence[x509.Certificate]) -> list[x509.Certificate]:
+    """Return the CA that has issued the first certificate of a chain, followed by the predecessors of that CA."""
+    return [certificate for certificate in chain[1:] if _is_self_issued(certificate)]
+
+
+def _is_self_issued(certificate: x509.Certificate) -> bool:
+    return certificate.issuer == certificate.subject
+
+
+def verified_successor(chain: str, trusted: Sequence[x509.Certificate]) -> x509.Certificate:
+    """Return the CA of a chain (PEM), or raise `Refused` unless it is one of the `trusted` CAs or succeeds one."""
+    certificates = load_certificates(chain.encode(), "the certificate")
+    leaf = certificates[0]
+    cross_certificates = [certificate for certificate in certificates[1:] if not _is_self_issued(certificate)]
+    policy = PolicyBuilder().store(Store(list(trusted))).max_chain_depth(MAX_CROSS_SIGNINGS)
+    try:
+        path = policy.time(leaf.not_valid_before_utc).build_client_verifier().verify(leaf, cross_certificates).chain
+    except VerificationError:
+        raise Refused("the certificate is not signed by a successor of a CA that is trusted here") from None
+    authorities = authorities_in(certificates)
+    if not authorities or authorities[0].public_key() != path[1].public_key():
+        raise Refused("the certificate was not signed by its CA")
+    return authorities[0]
+
+
+def remaining_cross_signings(authority: x509.Certificate) -> int:
+    """Return how many generations of successors a cluster's CA allows. A CA from before 0.6.0 allows none."""
+    return authority.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length or 0
 
 
 def der_fingerprint(certificate: bytes) -> str:
@@ -196,44 +235,63 @@ class CertificateAuthority:
 
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey
+    cross_certificates: tuple[x509.Certificate, ...] = ()
+    """For each predecessor, the certificate that it has issued for the key of the CA that followed it."""
+    predecessors: tuple[x509.Certificate, ...] = ()
+    """The earlier CAs whose clients accept the certificates of this one, newest first."""
 
     @classmethod
-    def create(cls, cluster: str) -> CertificateAuthority:
-        """Create a CA for a cluster. It never expires."""
+    def create(cls, cluster: str, cross_signings: int = MAX_CROSS_SIGNINGS) -> CertificateAuthority:
+        """Create a CA for a cluster. It never expires, and allows `cross_signings` generations of successors."""
         key = new_key()
+        # With names of their own, a client need not try every CA of a chain as the issuer of every certificate.
+        key_id = public_key_digest(key.public_key())[:16]
         name = x509.Name(
             [
+                x509.NameAttribute(NameOID.COMMON_NAME, f"raftchaos cluster CA {key_id}"),
                 x509.NameAttribute(NameOID.ORGANIZATION_NAME, ORGANIZATION),
                 x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, cluster),
-                x509.NameAttribute(NameOID.COMMON_NAME, "raftchaos cluster CA"),
             ]
         )
-        usage = x509.KeyUsage(
-            digital_signature=False,
-            content_commitment=False,
-            key_encipherment=False,
-            data_encipherment=False,
-            key_agreement=False,
-            key_cert_sign=True,
-            crl_sign=True,
-            encipher_only=False,
-            decipher_only=False,
+        return cls(_authority_builder(name, name, key.public_key(), cross_signings).sign(key, hashes.SHA256()), key)
+
+    def create_successor(self) -> CertificateAuthority:
+        """Create a CA that this one cross-signs, so that whoever trusts this CA accepts the new one's certificates.
+
+        Raises:
+            Refused: This CA allows no successor.
+        """
+        cross_signings = remaining_cross_signings(self.certificate) - 1
+        if self.cluster is None or cross_signings < 0:
+            raise Refused(f"the CA {self.fingerprint[:16]} cannot cross-sign another")
+        successor = self.create(self.cluster, cross_signings)
+        builder = _authority_builder(
+            successor.certificate.subject, self.certificate.subject, successor.key.public_key(), cross_signings
+        ).add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()), critical=False)
+        return CertificateAuthority(
+            certificate=successor.certificate,
+            key=successor.key,
+            cross_certificates=(builder.sign(self.key, hashes.SHA256()), *self.cross_certificates),
+            predecessors=(self.certificate, *self.predecessors),
         )
-        builder = (
-            _builder(name, name, key.public_key(), UNLIMITED_VALIDITY)
-            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .add_extension(usage, critical=True)
-            .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-        )
-        return cls(builder.sign(key, hashes.SHA256()), key)
+
+    def private_pem(self) -> bytes:
+        """Serialize the private key, the cross-certificates and the predecessors."""
+        return key_to_pem(self.key) + b"".join(map(certificate_to_pem, (*self.cross_certificates, *self.predecessors)))
 
     @classmethod
-    def load(cls, certificate: x509.Certificate, key: bytes, source: str) -> CertificateAuthority:
-        """Combine a CA certificate with its private key (PEM). Raises DataCorrupt if they do not match."""
-        private_key = load_key(key, source)
+    def load(cls, certificate: x509.Certificate, private_pem: bytes, source: str) -> CertificateAuthority:
+        """Combine a CA certificate with the result of `private_pem`. Raises DataCorrupt if they do not match."""
+        private_key = load_key(private_pem, source)
         if private_key.public_key() != certificate.public_key():
             raise DataCorrupt(f"{source} is not the key of the CA {fingerprint_of(certificate)[:16]}")
-        return cls(certificate, private_key)
+        lineage = load_certificates(private_pem, source) if b"BEGIN CERTIFICATE" in private_pem else []
+        return cls(
+            certificate=certificate,
+            key=private_key,
+            cross_certificates=tuple(link for link in lineage if not _is_self_issued(link)),
+            predecessors=tuple(filter(_is_self_issued, lineage)),
+        )
 
     @property
     def fingerprint(self) -> str:
@@ -252,13 +310,24 @@ class CertificateAuthority:
             seconds: The lifetime of the certificate.
 
         Returns:
-            The new certificate followed by the CA's certificate, as PEM.
+            The chain of the new certificate, as PEM.
 
         Raises:
             UsageError: The request is invalid.
             Refused: The subject belongs to another cluster.
         """
-        public_key = public_key_from_csr(request)
+        return self.certify(public_key_from_csr(request), subject, hosts=hosts, now=now, seconds=seconds)
+
+    def certify(
+        self,
+        public_key: ec.EllipticCurvePublicKey,
+        subject: Subject,
+        *,
+        hosts: Sequence[str],
+        now: float,
+        seconds: float,
+    ) -> bytes:
+        """Issue a certificate as `sign` does, to a holder that has proved in another way that it has the key."""
         if subject.cluster != self.cluster:
             raise Refused(f"the CA belongs to cluster {self.cluster}")
         usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -276,12 +345,35 @@ class CertificateAuthority:
             .add_extension(x509.SubjectAlternativeName(alt_names), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()), critical=False)
         )
-        return certificate_to_pem(builder.sign(self.key, hashes.SHA256())) + certificate_to_pem(self.certificate)
+        leaf = builder.sign(self.key, hashes.SHA256())
+        return b"".join(map(certificate_to_pem, (leaf, *self.cross_certificates, self.certificate, *self.predecessors)))
 
     @property
     def cluster(self) -> str | None:
         """The id of the cluster for which this CA was created."""
         return cluster_of(self.certificate)
+
+
+def _authority_builder(
+    name: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, path_length: int
+) -> x509.CertificateBuilder:
+    usage = x509.KeyUsage(
+        digital_signature=False,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=True,
+        crl_sign=True,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    return (
+        _builder(name, issuer, key, UNLIMITED_VALIDITY)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=path_length), critical=True)
+        .add_extension(usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+    )
 
 
 def create_server_certificate(

@@ -5,9 +5,9 @@ Files are replaced atomically, and are read only if no other user can access the
 The directory `identity` has these files. Those with a key have the mode 0600.
 
 - `peer.key` holds the peer's key until the peer has a certificate. The key lasts as long as the data directory.
-- `peer.pem` then holds the key and the certificate. They are replaced as one file, so that they always match.
+- `peer.pem` then holds the key and the certificate's chain. They are replaced as one file, so that they always match.
 - `authorities.pem` holds the certificates of the trusted CAs.
-- `authority-FINGERPRINT.key` holds the key of a CA, and exists only on voters.
+- `authority-FINGERPRINT.key` holds the key of a CA and its links to earlier CAs, and exists only on voters.
 """
 
 from collections.abc import Sequence
@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.identity.certificates import (
     CertificateAuthority,
+    authorities_in,
     certificate_to_pem,
     fingerprint_of,
     key_to_pem,
@@ -57,7 +58,7 @@ class Keystore:
 
     @property
     def peer_file(self) -> Path:
-        """The file that holds the peer's key, its certificate, and the certificate of the issuing CA."""
+        """The file that holds the peer's key and the chain of its certificate."""
         return self.path / PEER_FILE
 
     def certificate(self) -> x509.Certificate | None:
@@ -67,9 +68,17 @@ class Keystore:
 
     def issuer_fingerprint(self) -> str | None:
         """Return the fingerprint of the CA that signed the peer's certificate, or None if there is no certificate."""
+        authorities = self._authorities_in_chain()
+        return fingerprint_of(authorities[0]) if authorities else None
+
+    def retired_authorities(self) -> list[x509.Certificate]:
+        """Return the predecessors of the CA that signed the peer's certificate, if the peer no longer trusts them."""
+        trusted = self.authorities()
+        return [authority for authority in self._authorities_in_chain()[1:] if authority not in trusted]
+
+    def _authorities_in_chain(self) -> list[x509.Certificate]:
         data = self._read(PEER_FILE)
-        chain = [] if data is None else load_certificates(data, str(self.peer_file))
-        return fingerprint_of(chain[1]) if len(chain) > 1 else None
+        return [] if data is None else authorities_in(load_certificates(data, str(self.peer_file)))
 
     def key(self) -> ec.EllipticCurvePrivateKey:
         """Return the peer's private key. If none is stored yet, create and store one."""
@@ -105,7 +114,7 @@ class Keystore:
 
     def write_authority(self, authority: CertificateAuthority) -> None:
         """Store the private key of a CA."""
-        write_atomically(self._authority_key_file(authority.fingerprint), key_to_pem(authority.key))
+        write_atomically(self._authority_key_file(authority.fingerprint), authority.private_pem())
 
     def prune_authority_keys(self, trusted: Sequence[x509.Certificate] = ()) -> None:
         """Delete the private keys of all CAs except the trusted ones."""

@@ -139,25 +139,35 @@ class PeerTlsContexts:
     """
 
     def __init__(
-        self, authorities: bytes, chain: Path, key: Path | None = None, *, wall: Callable[[], float] = time.time
+        self,
+        authorities: bytes,
+        chain: Path,
+        key: Path | None = None,
+        *,
+        retired: bytes = b"",
+        wall: Callable[[], float] = time.time,
     ) -> None:
         self.on_raft_server_name: Callable[[str], None] = lambda server_name: None
         """Called with the server name that a connection to the Raft port asks for. It is not authenticated."""
         self._files = (chain, key)
         self._wall_clock = wall
-        self.replace(authorities)
+        self.replace(authorities, retired)
         self.server = self._create_listener_context(required=True)
         self.api = self._create_listener_context(required=False)
 
-    def replace(self, authorities: bytes) -> None:
+    def replace(self, authorities: bytes, retired: bytes = b"") -> None:
         """Reload the certificate files and trust these CAs. Existing connections are not affected.
+
+        Only the API port also completes handshakes with certificates of the `retired` CAs. Anyone may have forged such
+        a certificate, so the API must check its key.
 
         Raises HostEnvironmentError if the files or the CAs are unusable.
         """
         chain, key = self._files
         client = peer_context(authorities, chain, key)
         server_contexts = {
-            required: server_context(authorities, chain, key, required=required) for required in (True, False)
+            True: server_context(authorities, chain, key, required=True),
+            False: server_context(authorities + retired, chain, key, required=False),
         }
         self.client = client
         self._current_server_contexts = server_contexts

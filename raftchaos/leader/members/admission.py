@@ -5,7 +5,9 @@ It also answers a peer that asks to rejoin.
 
 from collections.abc import Iterable
 
-from raftchaos.client.messages.autopilot import RejoinBody
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from raftchaos.client.messages.autopilot import RejoinBody, RejoinResponse
 from raftchaos.client.messages.cluster import JoinBody, JoinResponse
 from raftchaos.cluster.autopilot.failed_nodes import judge_rejoin
 from raftchaos.cluster.state.autopilot import RejoinOutcome
@@ -13,7 +15,7 @@ from raftchaos.cluster.state_machine.commands import (
     SpendJoinToken,
 )
 from raftchaos.common import limits
-from raftchaos.common.errors import NoQuorum, Refused
+from raftchaos.common.errors import NoQuorum, Refused, Unauthenticated
 from raftchaos.common.identity.certificates import (
     public_key_digest,
     public_key_from_csr,
@@ -59,16 +61,58 @@ class Admission:
             NoQuorum: If that cannot be decided. This peer then connects to the other, since both may have moved.
         """
         self._replica.meet(body.name, body.directory_id, body.raft_address)
-        status = self._replica.status()
-        if not status.quorum.has_quorum:  # Do not wait, because the peer has further addresses to try.
-            raise NoQuorum(no_quorum_message(status))
-        # The answer may make the peer exit, so it must not come from an outdated state.
-        await self._replica.read_barrier(timeout=limits.WRITE_TIMEOUT)
-        state = self._access.peer.state
-        outcome = judge_rejoin(state, body.name, body.directory_id, is_certificate_expired=is_certificate_expired)
+        await self._catch_up()
+        outcome = self._judge(body, is_certificate_expired=is_certificate_expired)
         if outcome is RejoinOutcome.ACCEPTED:
             await self._membership.rejoin(body)
         return outcome
+
+    async def recertify(
+        self, body: RejoinBody, key: ec.EllipticCurvePublicKey, *, is_certificate_expired: bool
+    ) -> RejoinResponse:
+        """Give a certificate to a peer that has missed a rotation, if it may rejoin. It then asks again with that.
+
+        This needs no quorum, which may depend on that peer.
+
+        Args:
+            key: The key of the peer's certificate, whose CA is no longer trusted.
+
+        Raises:
+            Unauthenticated: If the cluster knows the peer by another key.
+            Refused: If the local peer cannot sign certificates.
+            NoQuorum: If the peer seems not to be allowed to rejoin, but that cannot be confirmed.
+        """
+        if self._judge(body, is_certificate_expired=is_certificate_expired) is not RejoinOutcome.ACCEPTED:
+            await self._catch_up()
+        outcome = self._judge(body, is_certificate_expired=is_certificate_expired)
+        if outcome is not RejoinOutcome.ACCEPTED:
+            return RejoinResponse(outcome)
+        state = self._access.peer.state
+        known_peer = state.autopilot.former_nodes.get(body.directory_id) or state.access.identities.get(body.name)
+        identity = self._access.identity
+        if identity is None or known_peer is None or known_peer.key_hash != public_key_digest(key):
+            raise Unauthenticated(
+                f"the certificate is from a CA that was replaced, and its key is not that of {body.name}"
+            )
+        # The peer has its hosts added when it is connected.
+        chain = identity.certify(self._access.signing_authority(), key, body.name, body.directory_id, hosts=())
+        return RejoinResponse(outcome, certificate=chain)
+
+    async def _catch_up(self) -> None:
+        """Wait for the leader's state. An answer may make a peer exit, so it must not come from an outdated one."""
+        status = self._replica.status()
+        if not status.quorum.has_quorum:  # Do not wait, because the peer has further addresses to try.
+            raise NoQuorum(no_quorum_message(status))
+        await self._replica.read_barrier(timeout=limits.WRITE_TIMEOUT)
+
+    def _judge(self, body: RejoinBody, *, is_certificate_expired: bool) -> RejoinOutcome:
+        state = self._access.peer.state
+        identity = self._access.identity
+        former_node = state.autopilot.former_nodes.get(body.directory_id)
+        if identity is not None and former_node is not None and former_node.exposed_ca_ms is not None:
+            # A node with the CA's key can give its certificate any dates, so the lifetime counts from the removal.
+            is_certificate_expired |= identity.now() > former_node.exposed_ca_ms / 1000 + identity.certificate_seconds
+        return judge_rejoin(state, body.name, body.directory_id, is_certificate_expired=is_certificate_expired)
 
 
 def validate_join(body: JoinBody, access: AccessManager) -> str | None:

@@ -24,6 +24,7 @@ from raftchaos.cluster.autopilot.members import describe_members
 from raftchaos.cluster.autopilot.voters import VoterChange, has_majority_without
 from raftchaos.cluster.autopilot.wording import describe_change
 from raftchaos.cluster.state.autopilot import ChangeAction, ChangeReason
+from raftchaos.cluster.state.ca_rotation import may_have_ca_key
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.cluster.state_machine.commands import AdmitNode, RecordVoterChange, RemoveFailedNode, RemoveNode, encode
@@ -44,7 +45,8 @@ from raftchaos.common.identity.roles import Role
 from raftchaos.common.records.record import PeerMessage
 from raftchaos.leader.members.member_polls import MemberPolls
 from raftchaos.node.context import PeerContext
-from raftchaos.node.wakeups import wait_for_event, watch_state
+from raftchaos.node.security.cert_rotation import CaKeyErasure
+from raftchaos.node.wakeups import wait_for_event, wait_for_state, watch_state
 from raftchaos.raft.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.raft.quorum import Quorum
 from raftchaos.raft.replicated_log import ReplicaStatus
@@ -54,6 +56,7 @@ _VOTER_CHANGE_TIMEOUT_SECONDS: Final = 5.0
 
 It is short because an observer already has most of the log, and because each change blocks all others.
 """
+_ERASURE_TIMEOUT_SECONDS: Final = 3.0  # Without a voter's report by then, its removal exposes the CA.
 _MAX_PENDING_REQUESTS: Final = 64
 _MAX_REMEMBERED_RESPONSES: Final = 4 * _MAX_PENDING_REQUESTS
 _RETRY_INTERVAL_SECONDS: Final = 1.0  # Requests are repeated because the leader may have changed.
@@ -101,6 +104,7 @@ class MembershipManager:
         # The responses by request ID. None marks a request that is still pending.
         self._response_cache: OrderedDict[str, MembershipResponse | None] = OrderedDict()
         self._wake = asyncio.Event()
+        self._access_changed = watch_state(peer, lambda state: state.access)
         self._change_lock = asyncio.Lock()
         self._add_member_task: asyncio.Task[None] | None = None
         peer.bus.register(MembershipRequest, self._on_request)
@@ -391,7 +395,14 @@ class MembershipManager:
             status = self._peer.log.status()
             if node.name in status.quorum.voters:
                 await self._demote_failed_voter(node.name)
-            removal = RemoveFailedNode(status.term, node.name, node.data_directory_id, reason, keeps_drain=True)
+            removal = RemoveFailedNode(
+                term=status.term,
+                name=node.name,
+                directory=node.data_directory_id,
+                reason=reason,
+                keeps_drain=True,
+                exposes_ca_key=may_have_ca_key(self._peer.state.access, node.name),
+            )
             await self._peer.write(removal)
             LOGGER.info("%s", describe_change(node.name, ChangeAction.REMOVED, reason))
             await self._remove_member(node.name)
@@ -432,11 +443,25 @@ class MembershipManager:
             if node is not None and name in quorum.voters:
                 # Check before the registry changes, so that a removal rarely stops halfway.
                 _check_quorum_without(name, quorum)
+                await self._ask_to_erase_ca_key(name, quorum)
             if node is not None:
-                await self._peer.write(RemoveNode(name, node.data_directory_id))
+                exposes_ca_key = may_have_ca_key(self._peer.state.access, name)
+                await self._peer.write(RemoveNode(name, node.data_directory_id, exposes_ca_key))
             elif is_former_node and name not in self._peer.state.nodes:
                 await self._peer.write(RemoveNode(name))
             await self._remove_member(name)
+
+    async def _ask_to_erase_ca_key(self, name: str, quorum: Quorum) -> None:
+        """Have a voter erase the CA's key while it can still report that, provided that another voter has the key."""
+        if not may_have_ca_key(self._peer.state.access, name):
+            return
+        reports = await self._polls.poll(quorum.voters)
+        if reports.pop(name, None) is None or not any(report.has_ca_key for report in reports.values()):
+            return
+        self._peer.bus.send(name, CaKeyErasure())
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_ERASURE_TIMEOUT_SECONDS):
+                await wait_for_state(self._access_changed, lambda: not may_have_ca_key(self._peer.state.access, name))
 
     async def _remove_member(self, name: str) -> None:
         """Take a peer that has left the registry out of Raft."""

@@ -5,7 +5,7 @@ APIs of the peers that it knows, and proves with its certificate who it is. The 
 user has removed the peer does it exit. `raftchaos.leader.members.admission` is the side that answers.
 
 A peer that is asked and has no leader itself connects to the one that asks. That is how voters meet again after they
-have all got new addresses.
+have all got new addresses. A peer that has missed a rotation of the CA first gets a new certificate.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from raftchaos.cluster.autopilot.wording import describe_rejoin_obstacle
 from raftchaos.cluster.state.autopilot import RejoinOutcome
 from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.common import limits
-from raftchaos.common.errors import RaftchaosError, Unreachable, error_from_problem
+from raftchaos.common.errors import RaftchaosError, Refused, Unreachable, error_from_problem
 from raftchaos.common.identity.joining import HANDSHAKE_TIMEOUT_SECONDS
 from raftchaos.common.network.blocking_http import HttpEndpoint
 from raftchaos.common.system.clock import Backoff
@@ -40,7 +40,7 @@ _LEADERLESS_SECONDS: Final = 5.0
 _FIRST_RETRY_SECONDS: Final = 2.0
 _MAX_RETRY_SECONDS: Final = 60.0
 _NODES_PER_ATTEMPT: Final = 5  # Without a quorum, all peers ask, so each attempt has to be cheap.
-_MAX_RESPONSE_BYTES: Final = 64 * 1024
+_MAX_RESPONSE_BYTES: Final = 256 * 1024  # The longest chain of certificates has about 50 KB.
 
 LOGGER = logging.getLogger(__name__)
 
@@ -148,10 +148,26 @@ async def request_rejoin(
     if not addresses:
         raise Unreachable("this peer knows no other")
 
-    async def ask(address: str) -> RejoinOutcome:
+    async def send(address: str) -> RejoinResponse:
         return await _send(HttpEndpoint(address, None if tls_identity is None else tls_identity.contexts.client), body)
 
-    return await ask_in_turn(addresses, ask, resolve=True)
+    async def ask_peer(address: str) -> RejoinOutcome:
+        response = await send(address)
+        if response.certificate is not None and tls_identity is not None:
+            await asyncio.to_thread(tls_identity.accept_successor, response.certificate)
+            response = await send(address)
+        return response.outcome
+
+    async def ask_peer_or_voters(address: str) -> RejoinOutcome:
+        try:
+            return await ask_peer(address)
+        except Refused as error:  # A peer that cannot sign names the voters.
+            voters = [str(voter) for voter in error.details.get("ask", ())]
+            if not voters:
+                raise
+            return await ask_in_turn(voters, ask_peer, resolve=True)
+
+    return await ask_in_turn(addresses, ask_peer_or_voters, resolve=True)
 
 
 def _choose_addresses(nodes: Mapping[str, Node], own_name: str) -> list[str]:
@@ -162,7 +178,7 @@ def _choose_addresses(nodes: Mapping[str, Node], own_name: str) -> list[str]:
     return [node.api_address for node in chosen]
 
 
-async def _send(endpoint: HttpEndpoint, body: RejoinBody) -> RejoinOutcome:
+async def _send(endpoint: HttpEndpoint, body: RejoinBody) -> RejoinResponse:
     try:
         connection = await PeerConnection.open(endpoint, HANDSHAKE_TIMEOUT_SECONDS)
     except ConnectError as error:
@@ -178,7 +194,7 @@ async def _send(endpoint: HttpEndpoint, body: RejoinBody) -> RejoinOutcome:
         connection.close()
     try:
         if status < 400:
-            return msgspec.json.decode(response, type=RejoinResponse).outcome
+            return msgspec.json.decode(response, type=RejoinResponse)
         remote_error = error_from_problem(response)
     except ValueError:
         raise Unreachable(f"{endpoint.address} sent an invalid response to the request to rejoin") from None

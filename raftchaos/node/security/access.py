@@ -4,7 +4,10 @@ A CA is a certificate authority. Only voters hold the key of the cluster's CA.
 """
 
 import asyncio
+import ssl
 from dataclasses import dataclass
+
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from raftchaos.client.messages.access import IssuedToken
 from raftchaos.cluster.state_machine.commands import (
@@ -20,6 +23,8 @@ from raftchaos.common.identity.certificates import (
     certificate_to_pem,
     fingerprint_of,
     load_certificates,
+    public_key_digest,
+    public_key_from_csr,
 )
 from raftchaos.common.identity.subjects import Subject
 from raftchaos.common.identity.tokens import new_api_token, new_join_token
@@ -48,6 +53,10 @@ class AccessManager:
         certificates = load_certificates(self.identity.contexts.authorities, "--tls-ca")
         return {fingerprint_of(certificate): certificate_to_pem(certificate).decode() for certificate in certificates}
 
+    def unvouched_key(self, connection: ssl.SSLObject) -> ec.EllipticCurvePublicKey | None:
+        """Return the key of a client's certificate if its CA is no longer trusted, and otherwise None."""
+        return self._require_identity().unvouched_key(connection)
+
     async def create_token(self, name: str, role: str, seconds: float, replaces: str | None = None) -> IssuedToken:
         """Create an API token that is valid for `seconds`."""
         token = new_api_token()
@@ -60,11 +69,12 @@ class AccessManager:
         identity = self._require_identity()
         authority = self.signing_authority()
         token = new_api_token()
-        # The certificate is recorded as a token, so that the certificate can be listed and revoked. The token's secret
-        # is never used.
+        # The certificate is recorded as a token, so that the certificate can be listed and revoked. The token has no
+        # secret. Its digest is that of the key, by which the holder is recognized once the CA has been retired.
         subject = Subject(identity.cluster, role, (name,), token.id)
-        chain = authority.sign(request.encode(), subject, hosts=[], now=identity.now(), seconds=seconds).decode()
-        await self.peer.write(CreateToken(token.id, name, role, token.digest, seconds))
+        key = public_key_from_csr(request.encode())
+        chain = authority.certify(key, subject, hosts=[], now=identity.now(), seconds=seconds).decode()
+        await self.peer.write(CreateToken(token.id, name, role, bytes.fromhex(public_key_digest(key)), seconds))
         return chain, identity.contexts.authorities.decode()
 
     async def create_join_token(self, seconds: float, single_use: bool) -> IssuedToken:

@@ -6,22 +6,27 @@ also reports which CAs it trusts and which CA issued its certificate. Voters add
 The leader uses the reports to advance a rotation: the new CA starts signing once all peers trust it, and the old CA is
 dropped once all peers have a certificate from the new CA. In the replicated state, `access.signer` is the fingerprint
 of the CA that currently signs, and `access.identities` holds the reports by peer name.
+
+The leader also starts a rotation, to a cross-signed CA, when a removed node may have the key of the newest CA.
 """
 
 import asyncio
+import contextlib
 import functools
 import logging
+import math
 from collections.abc import Callable
 from typing import Final
 
+from raftchaos.cluster.state.ca_rotation import may_have_ca_key, nodes_with_old_certificate, nodes_without_trust
 from raftchaos.cluster.state_machine.commands import Command, DropAuthority, ReportIdentity, SignWith, TrustAuthority
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.identity.certificates import (
     CertificateAuthority,
     certificate_to_pem,
     cluster_of,
-    key_to_pem,
     load_certificates,
+    remaining_cross_signings,
 )
 from raftchaos.common.records.record import PeerMessage, Texts
 from raftchaos.node.context import PeerContext
@@ -32,6 +37,7 @@ LOGGER = logging.getLogger(__name__)
 POLL_INTERVAL_SECONDS: Final = 1.0
 _RESTING_POLL_INTERVAL_SECONDS: Final = 10.0
 _MIN_CHECK_INTERVAL_SECONDS: Final = POLL_INTERVAL_SECONDS / 10  # Lets one check cover a burst of applied commands.
+_LEAVING_SECONDS: Final = 10.0  # A voter that has not been removed by then fetches the keys again.
 
 
 class CaKeyRequest(PeerMessage, frozen=True):
@@ -41,10 +47,14 @@ class CaKeyRequest(PeerMessage, frozen=True):
 
 
 class CaKeyResponse(PeerMessage, frozen=True):
-    """The private key of a CA, as PEM."""
+    """The private key of a CA, in the format of `CertificateAuthority.private_pem`."""
 
     fingerprint: str
     key: str
+
+
+class CaKeyErasure(PeerMessage, frozen=True):
+    """The leader's request to a voter that it is about to remove: erase the keys of the CAs, and report that."""
 
 
 class CertificateRequest(PeerMessage, frozen=True):
@@ -55,7 +65,7 @@ class CertificateRequest(PeerMessage, frozen=True):
 
 
 class CertificateResponse(PeerMessage, frozen=True):
-    """A signed certificate followed by the certificate of its CA, as PEM."""
+    """The chain of a signed certificate, as PEM."""
 
     chain: str
 
@@ -79,6 +89,8 @@ class CertificateManager:
         self._received_chain: str | None = None
         self._last_problem: str | None = None
         self._stale_keys_removed = False
+        self._leaving_until = -math.inf  # In seconds since boot.
+        peer.bus.register(CaKeyErasure, self._on_erasure)
         peer.bus.register(CaKeyRequest, self._on_key_request)
         peer.bus.register(CaKeyResponse, self._on_key)
         peer.bus.register(CertificateRequest, self._on_certificate_request)
@@ -132,11 +144,16 @@ class CertificateManager:
         if not self._stale_keys_removed:
             self._identity.folder.prune_authority_keys(self._identity.folder.authorities())
             self._stale_keys_removed = True
-        missing_key_fingerprints = self._fetch_keys(list(trusted_cas))
+        keeps_keys = self._keeps_keys()
+        if keeps_keys:
+            missing_key_fingerprints = self._fetch_keys(list(trusted_cas))
+        else:
+            missing_key_fingerprints = []
+            self._identity.folder.prune_authority_keys()
         if self._identity.renewal_due() or self._identity.fingerprint != access.signer:
             await self._renew(access.signer)
-        await self._report(missing_key_fingerprints)
-        if self._peer.log.status().leader_ready and len(trusted_cas) > 1:
+        await self._report(missing_key_fingerprints, may_have_key=keeps_keys)
+        if self._peer.log.status().leader_ready:
             await self._advance_rotation()
 
     # ---- The first CA
@@ -165,33 +182,49 @@ class CertificateManager:
             self._log_problem(str(error))
             return False
 
-    def delete_keys_if_demoted(self) -> None:
-        """Delete the CA keys of a peer that has just handed over its vote, and may never start again."""
-        if self._identity.name in self._peer.log.status().observers:
-            self.delete_keys()
+    async def delete_keys_if_demoted(self) -> None:
+        """Delete the CA keys of a peer that has just handed over its vote, and may never start again.
 
-    def delete_keys(self) -> None:
-        """Delete this peer's copies of the CA keys. A failure is only logged."""
+        If the cluster does not get the report of that, it replaces the CA when it removes the node.
+        """
+        name = self._identity.name
+        is_deleted = name in self._peer.log.status().observers and self.delete_keys()
+        if is_deleted and may_have_ca_key(self._peer.state.access, name):
+            with contextlib.suppress(RaftchaosError):
+                await self._report([], may_have_key=False)
+
+    def delete_keys(self) -> bool:
+        """Delete this peer's copies of the CA keys, and return whether none is left. A failure is logged."""
         if self._identity.uses_external_ca:
-            return
+            return True
         try:
             self._identity.folder.prune_authority_keys()
         except (RaftchaosError, OSError) as error:
             LOGGER.warning("cannot delete the CA's key in %s: %s", self._identity.folder.path, error)
+            return False
+        return True
+
+    def _keeps_keys(self) -> bool:
+        """Return whether this peer is a voter that is not about to be removed."""
+        is_voter = self._identity.name in self._peer.log.status().quorum.voters
+        return is_voter and self._peer.clock.boot() >= self._leaving_until
+
+    def _on_erasure(self, sender: str, request: CaKeyErasure) -> None:
+        if sender == self._peer.log.status().leader:
+            self._leaving_until = self._peer.clock.boot() + _LEAVING_SECONDS
+            self._wake.set()
 
     def _fetch_keys(self, trusted_fingerprints: list[str]) -> list[str]:
         """Request the CA keys that this peer lacks, and return the fingerprints of those CAs.
 
-        A peer that is not a voter deletes its CA keys instead, and returns an empty list.
+        A voter asks only after it has reported that it may have them, so that the state knows of every copy.
         """
-        if self._identity.name not in self._peer.log.status().quorum.voters:
-            self._identity.folder.prune_authority_keys()
-            return []
         missing_key_fingerprints = [
             fingerprint for fingerprint in trusted_fingerprints if self._identity.ca_with_key(fingerprint) is None
         ]
-        for fingerprint in missing_key_fingerprints:
-            self._broadcast(CaKeyRequest(fingerprint))
+        if may_have_ca_key(self._peer.state.access, self._identity.name):
+            for fingerprint in missing_key_fingerprints:
+                self._broadcast(CaKeyRequest(fingerprint))
         return missing_key_fingerprints
 
     def _broadcast(self, message: PeerMessage) -> None:
@@ -206,14 +239,14 @@ class CertificateManager:
             return
         authority = self._identity.ca_with_key(request.fingerprint)
         if authority is not None:
-            self._peer.bus.send(sender, CaKeyResponse(authority.fingerprint, key_to_pem(authority.key).decode()))
+            self._peer.bus.send(sender, CaKeyResponse(authority.fingerprint, authority.private_pem().decode()))
 
     def _on_key(self, sender: str, response: CaKeyResponse) -> None:
         fingerprint = response.fingerprint
         trusted_ca = self._peer.state.access.authorities.get(fingerprint)
         if trusted_ca is None or self._identity.uses_external_ca or self._identity.ca_with_key(fingerprint) is not None:
             return
-        if self._identity.name not in self._peer.log.status().quorum.voters:
+        if not self._keeps_keys():
             return  # This peer was demoted after it had asked.
         try:
             certificate = load_certificates(trusted_ca.certificate.encode())[0]
@@ -271,11 +304,12 @@ class CertificateManager:
         self._received_chain = response.chain
         self._wake.set()
 
-    async def _report(self, missing_keys: list[str]) -> None:
+    async def _report(self, missing_keys: list[str], *, may_have_key: bool) -> None:
         """Report which CAs this peer trusts and which CA issued its certificate, unless the last report is current.
 
         Args:
             missing_keys: The fingerprints of the CAs whose keys this voter has not received yet.
+            may_have_key: False if this peer has no key of a CA, and will ask for none.
         """
         state = self._peer.state
         name = self._identity.name
@@ -290,28 +324,54 @@ class CertificateManager:
             last_report is not None
             and list(last_report.trusted_fingerprints) == trusted_fingerprints
             and last_report.issuer == issuer
+            and last_report.key_hash == self._identity.key_hash
+            and last_report.may_have_ca_key == may_have_key
         )
         if self._peer.node is not None and not is_up_to_date:
-            await self._propose(ReportIdentity(name, self._peer.incarnation, trusted_fingerprints, issuer))
+            await self._propose(
+                ReportIdentity(
+                    name=name,
+                    incarnation=self._peer.incarnation,
+                    trusted_fingerprints=trusted_fingerprints,
+                    issuer=issuer,
+                    key_hash=self._identity.key_hash,
+                    may_have_ca_key=may_have_key,
+                )
+            )
 
     # ---- CA rotation
 
     async def _advance_rotation(self) -> None:
-        state = self._peer.state
-        access = state.access
-        newest_fingerprint = list(access.authorities)[-1]
-        reports = [access.identities.get(name) for name in state.nodes]
-        if access.signer != newest_fingerprint:
-            is_trusted_by_all = all(
-                report is not None and newest_fingerprint in report.trusted_fingerprints for report in reports
-            )
-            if is_trusted_by_all and self._identity.ca_with_key(newest_fingerprint) is not None:
-                await self._propose(SignWith(newest_fingerprint))
-        elif all(report is not None and report.issuer == newest_fingerprint for report in reports):
-            for old_fingerprint in [
-                fingerprint for fingerprint in access.authorities if fingerprint != newest_fingerprint
-            ]:
-                await self._propose(DropAuthority(old_fingerprint))
+        """Take the next step of a rotation as the leader, or start one if the newest CA is exposed."""
+        access = self._peer.state.access
+        nodes = self._peer.state.nodes.values()
+        oldest = next(iter(access.authorities.values()))
+        newest = next(reversed(access.authorities.values()))
+        if newest is oldest and newest.exposed_by is None:
+            return
+        has_newest_key = self._identity.ca_with_key(newest.fingerprint) is not None
+        # The previous leader may have failed before anyone had fetched the key of its successor CA.
+        is_successor_lost = newest.is_cross_signed and not has_newest_key
+        needs_successor = newest.exposed_by is not None or is_successor_lost
+        if oldest.fingerprint != access.signer:
+            if not nodes_with_old_certificate(access, nodes):
+                await self._propose(DropAuthority(oldest.fingerprint))
+        elif needs_successor and (signer := self._signer_that_can_cross_sign()) is not None:
+            await self._propose_successor(signer)
+        elif newest is not oldest and has_newest_key and not nodes_without_trust(access, nodes, newest.fingerprint):
+            await self._propose(SignWith(newest.fingerprint))
+
+    def _signer_that_can_cross_sign(self) -> CertificateAuthority | None:
+        signer = self._identity.ca_with_key(self._peer.state.access.signer)
+        return signer if signer is not None and remaining_cross_signings(signer.certificate) else None
+
+    async def _propose_successor(self, signer: CertificateAuthority) -> None:
+        removed_node = self._peer.state.access.authorities[signer.fingerprint].exposed_by
+        successor = signer.create_successor()
+        LOGGER.info("replacing the CA, because the removed node %s may have its key", removed_node)
+        await asyncio.to_thread(self._identity.folder.write_authority, successor)
+        certificate = certificate_to_pem(successor.certificate).decode()
+        await self._propose(TrustAuthority(successor.fingerprint, certificate, cross_signer=signer.fingerprint))
 
     async def _propose(self, command: Command) -> None:
         outcome = await self._peer.propose(command)

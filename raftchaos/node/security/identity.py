@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Final
 
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
 
-from raftchaos.common.errors import DataCorrupt, DiskFull, HostEnvironmentError, Refused, UsageError
+from raftchaos.common.errors import DataCorrupt, DiskFull, HostEnvironmentError, Refused, Unauthenticated, UsageError
 from raftchaos.common.identity.certificates import (
     CertificateAuthority,
     Validity,
@@ -21,10 +22,14 @@ from raftchaos.common.identity.certificates import (
     check_chain,
     cluster_of,
     create_csr,
+    der_fingerprint,
     fingerprint_of,
     load_certificates,
     names_hosts,
+    public_key_digest,
+    public_key_from_csr,
     validity_of,
+    verified_successor,
 )
 from raftchaos.common.identity.keystore import Keystore
 from raftchaos.common.identity.private_files import check_private_file
@@ -43,7 +48,7 @@ _SECONDS_PER_DAY: Final = 86_400
 class PeerIdentity:
     """The credentials of a peer that uses TLS.
 
-    The attributes `contexts`, `validity` and `fingerprint` exist only once the peer has loaded a certificate.
+    The following attributes exist only once the peer has loaded a certificate.
     """
 
     contexts: PeerTlsContexts
@@ -51,6 +56,8 @@ class PeerIdentity:
     """The validity period of the peer's certificate."""
     fingerprint: str
     """The fingerprint of the CA that issued the peer's certificate. Joining peers use it to recognize the cluster."""
+    key_hash: str | None
+    """The hash of the peer's public key, or None if the CA is external."""
 
     def __init__(
         self, settings: PeerSettings, directory: Path, directory_id: str, clock: Clock, token_text: str = ""
@@ -135,6 +142,16 @@ class PeerIdentity:
             self.folder.write_certificate(chain.encode())
         self.reload()
 
+    def accept_successor(self, chain: str) -> None:
+        """Install a certificate of a CA that has succeeded a trusted one while this peer was away, and trust only it.
+
+        Raises:
+            Refused: If the certificate is not for this peer, or if no trusted CA vouches for its CA.
+        """
+        successor = verified_successor(chain, self.folder.authorities())
+        self.accept_join(self.cluster, chain, certificate_to_pem(successor).decode())
+        LOGGER.info("the CA was replaced while this peer was away; it now trusts %s", self.fingerprint[:16])
+
     def resume(self, cluster: str) -> None:
         """Load the credentials after a restart. A peer that holds the CA key renews its certificate if renewal is due.
 
@@ -217,6 +234,7 @@ class PeerIdentity:
         """Cache the values that are needed every second."""
         self.validity = validity_of(self.certificate)
         self.fingerprint = self._find_fingerprint()
+        self.key_hash = None if self.uses_external_ca else public_key_digest(self.folder.key().public_key())
         self._lacks_hosts = not self.uses_external_ca and not names_hosts(self.certificate, self.hosts)
         self._trusted_fingerprints = (
             [] if self.uses_external_ca else [fingerprint_of(ca) for ca in self.folder.authorities()]
@@ -283,9 +301,42 @@ class PeerIdentity:
             name: The name of the requesting peer.
             directory: The ID of the requesting peer's data directory.
         """
+        return self.certify(authority, public_key_from_csr(request.encode()), name, directory, hosts)
+
+    def certify(
+        self,
+        authority: CertificateAuthority,
+        key: ec.EllipticCurvePublicKey,
+        name: str,
+        directory: str,
+        hosts: Sequence[str],
+    ) -> str:
+        """Issue a certificate as `sign` does, to a peer that has proved in a handshake that it has the key."""
         subject = Subject(self.cluster, PEER, (name,), directory)
-        seconds = self._settings.certificate_seconds
-        return authority.sign(request.encode(), subject, hosts=hosts, now=self.now(), seconds=seconds).decode()
+        return authority.certify(key, subject, hosts=hosts, now=self.now(), seconds=self.certificate_seconds).decode()
+
+    @property
+    def certificate_seconds(self) -> float:
+        """The lifetime of the certificates that this peer signs."""
+        return self._settings.certificate_seconds
+
+    def unvouched_key(self, connection: ssl.SSLObject) -> ec.EllipticCurvePublicKey | None:
+        """Return the key of a client's certificate if its CA is no longer trusted, and None if the CA vouches for it.
+
+        The CA may have been retired before the handshake, or dropped since.
+
+        Raises:
+            Unauthenticated: If the key is of a kind that the cluster never certifies.
+        """
+        if self.uses_external_ca:
+            return None
+        chain = connection.get_verified_chain()
+        if der_fingerprint(chain[-1]) in self._trusted_fingerprints:
+            return None
+        key = x509.load_der_x509_certificate(chain[0]).public_key()
+        if not isinstance(key, ec.EllipticCurvePublicKey):
+            raise Unauthenticated("the client certificate was not issued by this cluster")
+        return key
 
     def renew(self, authority: CertificateAuthority) -> None:
         """Sign a new certificate for this peer and use it."""
@@ -321,11 +372,15 @@ class PeerIdentity:
 
         The TLS contexts are updated in place, because the listening servers keep references to them.
         """
+        retired_cas = [] if self.uses_external_ca else self.folder.retired_authorities()
+        retired = b"".join(map(certificate_to_pem, retired_cas))
         if hasattr(self, "contexts"):
-            self.contexts.replace(self._trusted_pem())
+            self.contexts.replace(self._trusted_pem(), retired)
         else:
             chain = self._settings.tls_cert or self.folder.peer_file
-            self.contexts = PeerTlsContexts(self._trusted_pem(), chain, self._settings.tls_key, wall=self._clock.wall)
+            self.contexts = PeerTlsContexts(
+                self._trusted_pem(), chain, self._settings.tls_key, retired=retired, wall=self._clock.wall
+            )
         self._refresh_cache()
 
     def renewal_due(self) -> bool:

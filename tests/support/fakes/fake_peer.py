@@ -493,6 +493,9 @@ class FakeAccess:
         self._peer = peer
         self.external_authorities: dict[str, str] = {}
 
+    def unvouched_key(self, connection: object) -> None:
+        """The fake's CA is never replaced."""
+
     async def create_token(self, name: str, role: str, seconds: float, replaces: str | None = None) -> IssuedToken:
         token = new_api_token()
         outcome = self._peer.write(commands.CreateToken(token.id, name, role, token.digest, seconds, replaces))

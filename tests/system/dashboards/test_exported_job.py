@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.processes.cluster_driver import Cluster, wait_until
 from tests.support.requirements import require_programs
+from tests.support.secure_cluster import ca_keys
 from tests.support.tls.own_ca import OwnCa
 from tests.system.dashboards.scraping import Prometheus
 
@@ -61,6 +62,24 @@ def test_a_name_for_the_peers_is_enough_to_find_them(cluster: Cluster, tmp_path:
     options = ("--dns-name", f"127.0.0.1:{peer.api}" if uses_own_ca else f"localhost:{peer.api}")
     with contextlib.closing(Prometheus(tmp_path / "monitoring", cluster, export_options=options)) as prometheus:
         wait_for_up(prometheus, ["1"])
+
+
+def test_the_scrapes_go_on_after_the_ca_was_replaced_for_a_dead_voter(cluster: Cluster, tmp_path: Path) -> None:
+    first, second, dead = cluster.start(3).running()
+    wait_until(lambda: ca_keys(dead), 60, "the voter has the CA's key")
+    with contextlib.closing(Prometheus(tmp_path / "monitoring", cluster)) as prometheus:
+        old_ca = (tmp_path / "monitoring/prometheus/raftchaos-ca.pem").read_text()
+        dead.kill()
+        cluster.leader(among=[first, second])
+        first.delete(f"/api/v1/nodes/{dead.name}", timeout=30)
+        wait_until(lambda: old_ca not in first.cli("ca", "show", "--pem").stdout, 90, "the old CA is dropped", 1)
+        # Prometheus would otherwise keep using its open connections.
+        first.kill()
+        second.kill()
+        wait_until(lambda: not prometheus.instant("up == 1", time.time()), 60, "the scrapes fail", 0.5)
+        first.start()
+        second.start()
+        wait_until(lambda: len(prometheus.instant("up == 1", time.time())) == 2, 90, "the scrapes succeed", 0.5)
 
 
 def test_another_export_restores_the_scrapes_without_a_reload(cluster: Cluster, tmp_path: Path) -> None:

@@ -2,7 +2,7 @@
 
 The *signer* is the CA that signs new certificates. Rotating the CA takes three commands. `TrustAuthority` adds the new
 CA. `SignWith` makes the new CA the signer once every node trusts it. `DropAuthority` removes the old CA once every node
-has a new certificate.
+has a new certificate. A rotation to a cross-signed CA does not wait for failed nodes.
 """
 
 from typing import Any, Final
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.state import results, run_reasons
 from raftchaos.cluster.state.access import ApiToken, JoinToken, NodeIdentity, TrustedAuthority
+from raftchaos.cluster.state.ca_rotation import nodes_with_old_certificate, nodes_without_trust
 from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply.tasks import wind_down
@@ -181,7 +182,7 @@ def trust_authority(transaction: Transaction, command: commands.TrustAuthority) 
     if not 0 < len(command.certificate) <= limits.MAX_PEM_LENGTH or not command.certificate.isascii():
         return results.refuse(results.USAGE, "invalid CA certificate")
     access = transaction.access
-    authority = TrustedAuthority(command.fingerprint, command.certificate)
+    authority = TrustedAuthority(command.fingerprint, command.certificate, command.cross_signer is not None)
     event_data = {"fingerprint": command.fingerprint, "change": "trusted"}
     if command.replaces_all or not access.authorities:
         transaction.access = replace(
@@ -194,14 +195,19 @@ def trust_authority(transaction: Transaction, command: commands.TrustAuthority) 
         return results.ok(existing=False)
     if command.fingerprint in access.authorities:
         return results.ok(existing=True)
-    newest_fingerprint = list(access.authorities)[-1]
-    old_ca_is_still_trusted = access.signer == newest_fingerprint and len(access.authorities) > 1
-    if old_ca_is_still_trusted:
+    fingerprints = list(access.authorities)
+    newest = access.authorities[fingerprints[-1]]
+    is_successor_pending = newest.is_cross_signed and newest.fingerprint != access.signer
+    may_cross_sign = command.cross_signer == access.signer and (newest.exposed_by is not None or is_successor_pending)
+    if authority.is_cross_signed and not may_cross_sign:
+        return results.refuse(results.CONFLICT, "the exposed CA is already being replaced")
+    # If an unfinished rotation added a CA that is not the signer yet, that CA is dropped, because its private key may
+    # have been lost.
+    kept = {key: access.authorities[key] for key in fingerprints[: fingerprints.index(access.signer) + 1]}
+    is_users_rotation_unfinished = len(kept) > 1 and not kept[access.signer].is_cross_signed
+    if is_users_rotation_unfinished or len(kept) >= limits.MAX_TRUSTED_AUTHORITIES:
         return results.refuse(results.CONFLICT, "the previous CA rotation has not finished", hint=_ROTATION_HINT)
-    # Keep only the signer and the new CA. If an unfinished rotation added a CA that is not the signer yet, that CA is
-    # dropped, because its private key may have been lost.
-    current_signer = {access.signer: access.authorities[access.signer]}
-    transaction.access = replace(access, authorities={**current_signer, authority.fingerprint: authority})
+    transaction.access = replace(access, authorities={**kept, authority.fingerprint: authority})
     transaction.emit(EventType.AUTHORITY_CHANGED, event_data)
     return results.ok(existing=False)
 
@@ -213,15 +219,14 @@ def sign_with(transaction: Transaction, command: commands.SignWith) -> CommandRe
         return results.ok(existing=True)
     if command.fingerprint not in access.authorities:
         return results.refuse(results.NOT_FOUND, "this CA is not trusted")
-    lagging_nodes = [
-        name for name in sorted(transaction.nodes) if not _node_trusts(transaction, name, command.fingerprint)
-    ]
+    lagging_nodes = nodes_without_trust(access, transaction.nodes.values(), command.fingerprint)
     if lagging_nodes:
         return results.refuse(
             results.REFUSED, f"this CA is not trusted by {join_names(lagging_nodes)} yet", hint=_ROTATION_HINT
         )
-    # Each join token contains the fingerprint of the old signer, so all of them become invalid.
-    transaction.access = replace(access, signer=command.fingerprint, join_tokens={})
+    # Each join token contains the fingerprint of an earlier signer, which only a cross-certificate leads to.
+    join_tokens = access.join_tokens if access.authorities[command.fingerprint].is_cross_signed else {}
+    transaction.access = replace(access, signer=command.fingerprint, join_tokens=join_tokens)
     transaction.emit(EventType.AUTHORITY_CHANGED, {"fingerprint": command.fingerprint, "change": "signs"})
     return results.ok()
 
@@ -238,9 +243,7 @@ def drop_authority(transaction: Transaction, command: commands.DropAuthority) ->
         return results.refuse(
             results.REFUSED, "this CA still signs certificates", hint="`raftchaos ca rotate` creates a new CA"
         )
-    lagging_nodes = [
-        name for name in sorted(transaction.nodes) if not _has_certificate_from(transaction, name, access.signer)
-    ]
+    lagging_nodes = nodes_with_old_certificate(access, transaction.nodes.values())
     if lagging_nodes:
         return results.refuse(
             results.REFUSED,
@@ -254,16 +257,19 @@ def drop_authority(transaction: Transaction, command: commands.DropAuthority) ->
 
 
 def report_identity(transaction: Transaction, command: commands.ReportIdentity) -> CommandResult:
-    """Record which CAs a node trusts, and which one issued its certificate."""
+    """Record which CAs a node trusts, which one issued its certificate, and whether it may have their keys."""
     node = transaction.nodes.get(command.name)
     if node is None or node.incarnation != command.incarnation:
         return results.refuse(
             results.NOT_FOUND, f"this incarnation of {results.quoted(command.name)} is not registered"
         )
+    if command.key_hash is not None and len(command.key_hash) != _FINGERPRINT_LENGTH:
+        return results.refuse(results.USAGE, "invalid key hash")
     trusted_fingerprints = set(transaction.access.authorities)
     node_fingerprints = tuple(sorted(trusted_fingerprints.intersection(command.trusted_fingerprints)))
     issuer = command.issuer if command.issuer in trusted_fingerprints else ""
-    identity = NodeIdentity(command.name, node_fingerprints, issuer, admitted_key(transaction, command.name))
+    key_hash = command.key_hash or admitted_key(transaction, command.name)
+    identity = NodeIdentity(command.name, node_fingerprints, issuer, key_hash, command.may_have_ca_key)
     transaction.access = replace(
         transaction.access, identities={**transaction.access.identities, command.name: identity}
     )
@@ -292,6 +298,15 @@ def forget_identity(transaction: Transaction, name: str) -> None:
     transaction.access = replace(transaction.access, identities=identities)
 
 
+def expose_authorities(transaction: Transaction, name: str) -> None:
+    """Record that the removed node with this name may have the keys of the trusted CAs."""
+    authorities = {
+        fingerprint: replace(authority, exposed_by=authority.exposed_by or name)
+        for fingerprint, authority in transaction.access.authorities.items()
+    }
+    transaction.access = replace(transaction.access, authorities=authorities)
+
+
 def revoke_directory(transaction: Transaction, directory: str) -> None:
     """Revoke the certificates of a removed node.
 
@@ -307,16 +322,6 @@ def revoke_directory(transaction: Transaction, directory: str) -> None:
 
 def _name_taken_hint(name: str) -> str:
     return f"choose another name, or run `raftchaos token revoke {name}` first"
-
-
-def _node_trusts(transaction: Transaction, name: str, fingerprint: str) -> bool:
-    identity = transaction.access.identities.get(name)
-    return identity is not None and fingerprint in identity.trusted_fingerprints
-
-
-def _has_certificate_from(transaction: Transaction, name: str, fingerprint: str) -> bool:
-    identity = transaction.access.identities.get(name)
-    return identity is not None and identity.issuer == fingerprint
 
 
 def _evict_expired_tokens[Token: (ApiToken, JoinToken)](tokens: dict[str, Token], max_valid: int) -> None:

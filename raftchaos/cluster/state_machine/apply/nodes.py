@@ -18,7 +18,13 @@ from raftchaos.cluster.state.registry import Node, NodeIncident, NodeStatus, fit
 from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply import autopilot, host_settings, outbox, reverts, transitions
-from raftchaos.cluster.state_machine.apply.access import admitted_key, forget_identity, pin_key, revoke_directory
+from raftchaos.cluster.state_machine.apply.access import (
+    admitted_key,
+    expose_authorities,
+    forget_identity,
+    pin_key,
+    revoke_directory,
+)
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common import limits
 from raftchaos.common.events import EventType
@@ -271,7 +277,7 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
         )
     if len(transaction.nodes) == 1:
         return results.refuse(results.REFUSED, f"{node.name} is the last node", hint="stop its peer instead")
-    _drop_node(transaction, node)
+    _drop_node(transaction, node, exposes_ca_key=command.exposes_ca_key)
     transaction.host_settings.drop(node.name)
     revoke_directory(transaction, node.data_directory_id)
     return results.ok(removed=node.name)
@@ -293,8 +299,9 @@ def remove_failed_node(transaction: Transaction, command: commands.RemoveFailedN
         drained=node.drained,
         observer_only=node.observer_only,
         removed_index=transaction.context.index,
+        exposed_ca_ms=transaction.context.wall_ms if command.exposes_ca_key else None,
     )
-    _drop_node(transaction, node)
+    _drop_node(transaction, node, exposes_ca_key=command.exposes_ca_key)
     host_settings.keep_for_successor(transaction, node.name, drained=node.drained and command.keeps_drain)
     autopilot.remember_former_node(transaction, former_node)
     autopilot.record_change(transaction, node.name, ChangeAction.REMOVED, command.reason)
@@ -303,8 +310,10 @@ def remove_failed_node(transaction: Transaction, command: commands.RemoveFailedN
     return results.ok(removed=node.name)
 
 
-def _drop_node(transaction: Transaction, node: Node) -> None:
+def _drop_node(transaction: Transaction, node: Node, *, exposes_ca_key: bool) -> None:
     transaction.nodes.drop(node.name)
+    if exposes_ca_key:
+        expose_authorities(transaction, node.name)
     forget_identity(transaction, node.name)
     reverts.mark_node_removed(transaction, node.name)
     _remove_from_tasks(transaction, node)

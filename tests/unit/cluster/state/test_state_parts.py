@@ -205,12 +205,13 @@ def _largest_access() -> Access:
         f"{index:016}": JoinToken(f"{index:016}", bytes(32), big, big, True, name, name, name)
         for index in range(limits.MAX_JOIN_TOKENS)
     }
-    fingerprints = ("a" * 64, "b" * 64)
+    fingerprints = tuple(f"{index:064}" for index in range(limits.MAX_TRUSTED_AUTHORITIES))
     return Access(
         tokens=tokens,
         join_tokens=joins,
         authorities={
-            fingerprint: TrustedAuthority(fingerprint, "x" * limits.MAX_PEM_LENGTH) for fingerprint in fingerprints
+            fingerprint: TrustedAuthority(fingerprint, "x" * limits.MAX_PEM_LENGTH, True, name)
+            for fingerprint in fingerprints
         },
         signer=fingerprints[0],
         identities={

@@ -4,18 +4,31 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from raftchaos.api.views import exposed_ca_key
+from raftchaos.client.messages.cluster import ExposedCaKey
+from raftchaos.cluster.state.ca_rotation import may_have_ca_key
 from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.cluster.state_machine.commands import Command, RegisterNode, TrustAuthority, encode
+from raftchaos.cluster.state_machine.commands import (
+    Command,
+    NodeFailed,
+    RegisterNode,
+    RemoveNode,
+    ReportIdentity,
+    TrustAuthority,
+    encode,
+)
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.identity.certificates import CertificateAuthority, certificate_to_pem, create_csr, new_key
 from raftchaos.node.context import PeerContext
 from raftchaos.node.log_clock import LogClock
 from raftchaos.node.security.cert_rotation import (
+    CaKeyErasure,
     CaKeyRequest,
     CaKeyResponse,
     CertificateManager,
@@ -203,3 +216,90 @@ async def test_a_failing_renewal_is_logged_once_per_error_and_retried(
         assert [record.getMessage().rpartition(": ")[2] for record in records] == ["no space left", "a defect"]
         assert [record.exc_info is not None for record in records] == [False, True]
         await until(lambda: serial(first) != before)
+
+
+async def remove_voter_with_key(cluster: TwoPeers) -> None:
+    await cluster.write(RegisterNode("c", 1, "c" * 32, "", ""))
+    await cluster.write(RemoveNode("c", exposes_ca_key=True))
+
+
+async def test_an_exposed_ca_is_replaced_by_a_cross_signed_one(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="ab")
+    async with cluster.running("a", "b"):
+        (old,) = cluster.identities["b"].folder.authorities()
+        old_fingerprint = cluster.state.access.signer
+        await remove_voter_with_key(cluster)
+        assert exposed_ca_key(cluster.state.access) == ExposedCaKey("c", needs_rotation=False)
+        await until(lambda: old_fingerprint not in cluster.state.access.authorities)
+        for identity in cluster.identities.values():
+            await until(lambda identity=identity: identity.folder.retired_authorities() == [old])
+            assert identity.fingerprint == cluster.state.access.signer
+            assert len(list(identity.folder.path.glob("authority-*.key"))) == 1
+        assert exposed_ca_key(cluster.state.access) is None
+
+
+async def test_the_replacement_waits_for_a_silent_node_only_until_it_has_failed(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="a")
+    async with cluster.running("a"):
+        old = cluster.state.access.signer
+        await cluster.write(ReportIdentity("b", 1, [old], old, cluster.identities["b"].key_hash, False))
+        await remove_voter_with_key(cluster)
+        await until(lambda: len(cluster.state.access.authorities) == 2)
+        await asyncio.sleep(3.0)
+        assert cluster.state.access.signer == old
+        await cluster.write(NodeFailed(cluster.logs["a"].status().term, "b", 1))
+        await until(lambda: old not in cluster.state.access.authorities)
+
+
+async def test_a_successor_whose_key_was_lost_is_replaced(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="ab")
+    async with cluster.running("a", "b"):
+        old = cluster.identities["a"].ca_with_key()
+    assert old is not None
+    lost = old.create_successor()
+    await remove_voter_with_key(cluster)
+    pem = certificate_to_pem(lost.certificate).decode()
+    await cluster.write(TrustAuthority(lost.fingerprint, pem, cross_signer=old.fingerprint))
+    async with cluster.running("a", "b"):
+        await until(lambda: not {old.fingerprint, lost.fingerprint} & cluster.state.access.authorities.keys())
+
+
+async def test_a_ca_that_cannot_cross_sign_is_left_to_the_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(CertificateAuthority, "create", partial(CertificateAuthority.create, cross_signings=0))
+        cluster = TwoPeers(tmp_path, voters="ab")
+    async with cluster.running("a", "b"):
+        await remove_voter_with_key(cluster)
+        await asyncio.sleep(3.0)
+        assert exposed_ca_key(cluster.state.access) == ExposedCaKey("c", needs_rotation=True)
+        new = await propose_new_ca(cluster)
+        await until(lambda: list(cluster.state.access.authorities) == [new.fingerprint])
+        assert exposed_ca_key(cluster.state.access) is None
+
+
+async def test_a_users_rotation_may_follow_an_automatic_one_at_once_and_keeps_no_earlier_ca(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="a")
+    async with cluster.running("a", "b"):
+        old = cluster.state.access.signer
+        cluster.logs["a"].dropped_types.add(CertificateResponse.__name__)
+        await remove_voter_with_key(cluster)
+        await until(lambda: cluster.state.access.signer != old)
+        new = await propose_new_ca(cluster)
+        cluster.logs["a"].dropped_types.clear()
+        cluster.clock.now += RENEWAL_DUE_SECONDS
+        await until(lambda: list(cluster.state.access.authorities) == [new.fingerprint])
+        assert not cluster.identities["b"].folder.retired_authorities()
+
+
+async def test_a_voter_erases_the_key_for_its_removal_and_fetches_it_again_if_it_stays(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="ab")
+    second = cluster.identities["b"]
+    async with cluster.running("a", "b"):
+        await until(lambda: second.ca_with_key() is not None)
+        assert may_have_ca_key(cluster.state.access, "b")
+        cluster.logs["b"]._deliver("a", {"type": CaKeyErasure.__name__})
+        await until(lambda: not may_have_ca_key(cluster.state.access, "b"))
+        assert second.ca_with_key() is None
+        cluster.clock.now += 60
+        await until(lambda: second.ca_with_key() is not None)
+        assert may_have_ca_key(cluster.state.access, "b")
