@@ -7,7 +7,7 @@ import itertools
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Sequence
 from enum import StrEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -149,6 +149,26 @@ def not_shown_by_rows(entries: Iterable[LeftRecords], comparison: RowComparison 
     return tuple(
         entry for entry in entries if not (entry.tables and all(map(comparison.has_new_rows_of, entry.tables)))
     )
+
+
+class NewRecordCount(NamedTuple):
+    """The number of records that a scan has left, or a lower bound."""
+
+    total: int
+    is_exact: bool
+
+
+def count_new_records(entries: Iterable[LeftRecords], comparison: RowComparison) -> NewRecordCount:
+    """Count each new row and each left record once. A record may be one of those rows unless its tables are others."""
+    row_count = sum(change.count for change in comparison.new_rows if change.origin is ChangeOrigin.SCAN)
+    separate_count = 0
+    doubtful_count = 0
+    for entry in entries:
+        if entry.tables and not any(map(comparison.has_new_rows_of, entry.tables)):
+            separate_count += entry.count
+        else:
+            doubtful_count += entry.count
+    return NewRecordCount(separate_count + max(row_count, doubtful_count), is_exact=not (row_count and doubtful_count))
 
 
 def add_up_changes(changes: Iterable[TableChange]) -> tuple[TableChange, ...]:

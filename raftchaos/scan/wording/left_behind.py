@@ -7,7 +7,14 @@ from raftchaos.common.text import format_names
 from raftchaos.proxy.results.calls import WriteOperation
 from raftchaos.reports.text import count_of, format_count
 from raftchaos.scan.model.rows import NEWEST_ROWS, TableLimit
-from raftchaos.scan.results.left_behind import ChangedRecord, ChangeOrigin, LeftRecords, RowComparison, TableChange
+from raftchaos.scan.results.left_behind import (
+    ChangedRecord,
+    ChangeOrigin,
+    LeftRecords,
+    RowComparison,
+    TableChange,
+    count_new_records,
+)
 from raftchaos.scan.results.scan_result import ScanResult
 
 _MAX_SHOWN_IDENTIFIERS: Final = 3
@@ -54,10 +61,10 @@ def summarize_changes(result: ScanResult) -> str | None:
         clauses.append(f"changed or deleted {count_of(sum(change.count for change in changes), 'existing row')}")
     if any(not comparison.covers(change.table) for change in result.changed_records):
         clauses = ["changed or deleted existing records"]  # The number of these records is not known.
-    left_count = sum(change.count for change in comparison.new_rows if change.origin is ChangeOrigin.SCAN)
-    left_count += sum(records.count for records in result.left_records)
-    if left_count:
-        clauses.append(f"left {count_of(left_count, 'new one' if clauses else 'new record')}")
+    left = count_new_records(result.left_records, comparison)
+    if left.total:
+        bound = "" if left.is_exact else "at least "
+        clauses.append(f"left {bound}{count_of(left.total, 'new one' if clauses else 'new record')}")
     elif result.left_records or result.has_unfinished_flow:
         clauses.append("may have left data")
     return f"The scan {' and '.join(clauses)}." if clauses else None

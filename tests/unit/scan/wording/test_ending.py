@@ -209,6 +209,18 @@ def test_a_scan_with_many_obstacles_names_the_one_that_has_ended_it() -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("tables", "new_rows", "count"),
+    [((), 21, "at least 21"), (("notes", "tags"), 30, "at least 30"), (("photos",), 21, "42"), ((), 0, "21")],
+    ids=["no table is known", "one table was compared", "another table", "no rows"],
+)
+def test_a_record_and_its_row_count_once(tables: tuple[str, ...], new_rows: int, count: str) -> None:
+    records = LeftRecords(operation="POST /notes", count=21, tables=tables)
+    comparison = replace(changed_rows(0, new_rows), tables=(("db", "notes"),))
+    report = build_scan_report(replace(SOUND, left_records=(records,), row_comparison=comparison))
+    assert report.ending.changes == f"The scan left {count} new records."
+
+
 def test_a_failed_scan_says_that_it_has_ended_early() -> None:
     result = replace(SOUND, findings=(TIMEOUT,), stopped_by=Gap.CANCELLED)
     assert printed_ending(build_scan_report(result))[:-1] == [
