@@ -16,6 +16,11 @@ _WORD_WITH_DIGIT: Final = re.compile(r"\b(?=[\w-]*\d)[\w-]+")
 _TIMESTAMP: Final = re.compile(r"^\[?(\d{4}[-/]\d\d[-/]\d\d[T ])?\d\d:\d\d:\d\d[\d.,:+Z-]*( [+-]\d{4})?\]?[\s|]*")
 _TRACE_LINE: Final = re.compile(r"\s|Traceback|During handling|The above exception|\(Background on|\W*$")
 _EXCEPTION: Final = re.compile(r"(Error|Exception|panic)\w*:")
+_TRACEBACK_START: Final = "Traceback (most recent call last):"
+_HANDLED: Final = "During handling of the above exception"
+_CAUSED: Final = "The above exception was the direct cause"
+_RAISED: Final = re.compile(r"(?:(?P<package>\w+)\.)?[\w.]+(?::|$)")
+"""The line that ends a traceback of Python, such as `redis.exceptions.TimeoutError: Timeout reading from socket`."""
 _EXCEPTION_REPR: Final = re.compile(r"(Error)\('([^' ]* [^']*)'\)$")
 """Python's `repr` of an exception with a message, which would otherwise be masked as a quoted value."""
 _PROBLEM: Final = re.compile(r"(?i)error|exception|fail|warn|fatal|time.?out|refused|reset|closed")
@@ -55,10 +60,41 @@ class TrialLogs:
 def _by_pattern(output: str) -> dict[str, str]:
     """Return the first line of each pattern. Lines of one pattern differ only in their times, numbers and IDs."""
     lines: dict[str, str] = {}
-    for text in _COLOR.sub("", output).splitlines():
+    for text in _without_handled_exceptions(_COLOR.sub("", output).splitlines()):
         line = text[:_MAX_LINE_LENGTH]
         lines.setdefault(line if _TRACE_FRAME.match(line) else _WORD_WITH_DIGIT.sub("0", line), line)
     return lines
+
+
+def _without_handled_exceptions(lines: Sequence[str]) -> list[str]:
+    """Leave out the exceptions that Python prints only because a later one was raised within their `except` block.
+
+    One from the same package as the last exception stays, as when a rollback fails after a lost connection.
+    """
+    dropped: set[int] = set()
+    # Both have the packages of the current chain's exceptions, by the indexes of their lines.
+    raised: dict[int, str | None] = {}
+    handled: dict[int, str | None] = {}
+    is_in_traceback = False
+    is_chained = False
+    for index, line in enumerate(lines):
+        if line.startswith((_HANDLED, _CAUSED)):
+            is_chained = True
+            if line.startswith(_HANDLED):
+                handled |= raised
+        elif line.endswith(_TRACEBACK_START):
+            if not is_chained:
+                handled = {}
+                raised = {}
+            is_in_traceback = True
+            is_chained = False
+        elif is_in_traceback and (match := _RAISED.match(line)):
+            is_in_traceback = False
+            package = match["package"]
+            raised[index] = package
+            dropped -= handled.keys()
+            dropped.update(earlier for earlier, other in handled.items() if package is None or other != package)
+    return [line for index, line in enumerate(lines) if index not in dropped]
 
 
 def error_messages(lines: Sequence[str]) -> list[str]:

@@ -163,6 +163,33 @@ def test_a_line_belongs_to_a_trial_if_only_that_causes_it_every_time() -> None:
     assert error_messages(logs.lines(b"trial")) == ["reset"]
 
 
+HANDLED = "During handling of the above exception, another exception occurred:"
+CAUSED = "The above exception was the direct cause of the following exception:"
+NO_HOST = "urllib3.exceptions.NameResolutionError: no such host"
+NO_AVATAR = "requests.exceptions.ConnectionError: no avatar"
+DRIVER_ERROR = "psycopg2.OperationalError: connection lost"
+DATABASE_ERROR = "django.db.utils.OperationalError: connection lost"
+ROLLBACK_ERROR = "django.db.utils.InterfaceError: connection already closed"
+
+
+@pytest.mark.parametrize(
+    ("parts", "messages"),
+    [
+        ([NO_HOST, CAUSED, NO_AVATAR, HANDLED, DRIVER_ERROR, CAUSED, DATABASE_ERROR], [DRIVER_ERROR, DATABASE_ERROR]),
+        (["KeyError: 1", HANDLED, "OSError: disk full"], ["OSError: disk full"]),
+        ([NO_HOST, HANDLED, DATABASE_ERROR, HANDLED, ROLLBACK_ERROR], [DATABASE_ERROR, ROLLBACK_ERROR]),
+        ([DRIVER_ERROR, NO_HOST, HANDLED, DATABASE_ERROR], [DRIVER_ERROR, DATABASE_ERROR]),
+        ([DRIVER_ERROR, HANDLED], [DRIVER_ERROR]),
+    ],
+    ids=["within an except block", "built-in", "a failed rollback", "an earlier traceback", "cut off"],
+)
+def test_an_exception_that_was_being_handled_does_not_hide_the_failure(parts: list[str], messages: list[str]) -> None:
+    traceback = 'Traceback (most recent call last):\n  File "views.py", line 3, in register\n    work()\n'
+    logs = TrialLogs()
+    logs.add(b"trial", "\n\n".join(part if part in (HANDLED, CAUSED) else traceback + part for part in parts))
+    assert error_messages(logs.lines(b"trial")) == messages
+
+
 @pytest.mark.parametrize(
     "line",
     ["\t/app/shop.go:7 +0x1d", "app/shop.rb:7:in `cart'", "#0 /app/shop.php(7): f()", "   at F() in /a.cs:line 7"],
