@@ -238,10 +238,10 @@ class ScanDisplay:
         minutes, seconds = divmod(int(self._clock() - self._started_at), 60)
         text = f"[{minutes}:{seconds:02}] {self._heading}"
         if (trial := self._trial) is not None:
-            text += f": {trial.finished_trials} of {count_of(trial.planned_trials, 'trial')}"
-            if trial.needed_seconds is None:
-                text += " so far"
+            if trial.needed_seconds is None:  # Most trials are not planned yet, so a total would mislead.
+                text += f": {count_of(trial.finished_trials, 'trial')} so far"
             else:
+                text += f": {trial.finished_trials} of {count_of(trial.planned_trials, 'trial')}"
                 text += f", {_describe_estimate(trial.needed_seconds, self._deadline - self._clock())}"
         return one_line(f"{text}. {self._activity}")
 

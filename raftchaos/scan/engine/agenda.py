@@ -31,14 +31,20 @@ class Agenda:
         self.pending: dict[bytes, AnyTrial] = {}
         self._planners: defaultdict[bytes, dict[str, None]] = defaultdict(dict)
         self._finished: set[bytes] = set()
+        self._ever_finished: set[bytes] = set()
         self._former_candidates: set[bytes] = set()
         planner.checks = self._planning_checks
         planner.judges = checks
 
     @property
     def finished_count(self) -> int:
-        """The number of trials that have run or have been skipped."""
-        return len(self._finished)
+        """The number of trials that have run or have been skipped, even if they must run again. It never falls."""
+        return len(self._ever_finished)
+
+    @property
+    def planned_count(self) -> int:
+        """The number of trials that are finished or pending."""
+        return len(self._ever_finished) + sum(key not in self._ever_finished for key in self.pending)
 
     async def plan_first_round(self) -> bool:
         """Make the next trials of the first round pending, and return whether there are any.
@@ -84,6 +90,7 @@ class Agenda:
         """Record that a trial need not run again."""
         self.pending.pop(trial.key, None)
         self._finished.add(trial.key)
+        self._ever_finished.add(trial.key)
 
     def reopen(self, trial: AnyTrial) -> None:
         """Record that a trial must run again, and alone."""

@@ -56,7 +56,7 @@ class TrialProgress:
             checks=self._agenda.planners_of(trials[0]),
             round_number=1 if is_first_round else round_number,
             finished_trials=self._agenda.finished_count,
-            planned_trials=self._agenda.finished_count + len(self._agenda.pending),
+            planned_trials=self._agenda.planned_count,
             needed_seconds=None if is_first_round else self._needed_seconds,
             available_seconds=available_seconds,
         )

@@ -236,7 +236,7 @@ def test_a_log_has_one_line_for_each_round_with_its_count_and_an_estimate(capsys
     lines = capsys.readouterr().err.replace("\N{NO-BREAK SPACE}", " ").splitlines()
     assert [line.partition(". ")[0] for line in lines] == [
         "[0:00] Learning the calls without faults",
-        "[1:05] Round 1 of 4 (the most promising trials): 0 of 200 trials so far",
+        "[1:05] Round 1 of 4 (the most promising trials): 0 trials so far",
         "[1:05] Round 3 of 4 (all commit points): 0 of 200 trials, about 9 min left, but --max-duration ends in 5 min",
         "[1:05] Round 4 of 4 (all calls): 1 of 200 trials, about 3 min left",
         "[1:05] Starts and stops: 0 of 200 trials, about 10 s left",

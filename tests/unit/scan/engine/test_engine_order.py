@@ -198,6 +198,8 @@ async def test_a_dependency_whose_fault_has_broken_the_service_is_tested_before_
     assert fingerprints(result) == {"recovery:a:never_recovered"}
     assert 4 in rounds
     assert rounds == sorted(rounds)
+    counts = [event.finished_trials for event in trials]
+    assert counts == sorted(counts), "a trial that runs again stays counted"
 
 
 async def test_planning_lets_other_tasks_run_after_each_site(dependencies: Dependencies) -> None:
