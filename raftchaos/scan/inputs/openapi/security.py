@@ -250,33 +250,54 @@ def _grants(url: str, scheme: Scheme, credentials: Credentials, *, has_password_
         )
 
 
+def unusable_logins(document: Document) -> list[Operation]:
+    """Return the operations that appear to log a user in, but that declare no fields for a name and a password."""
+    operations = filter(_appears_to_log_in, document.operations)
+    return [
+        each for each in operations if _token_request(document, each, "http://localhost", "name", "password") is None
+    ]
+
+
 def _login_operations(document: Document, origin: str, user: str, password: str) -> Iterator[TokenRequest]:
     """Yield a request for each operation that appears to exchange a name and a password for a token."""
-    for operation in document.operations:
-        words = " ".join(words_of(operation.path))
-        if operation.method != "POST" or operation.variables or not _LOGIN_PATH.search(words):
-            continue
-        if _OTHER_THAN_LOGIN.search(words) or words.endswith("users"):
-            continue
-        with contextlib.suppress(UnusableDefinitionError):
-            media_type, description = body_description(document, operation)
-            schema = document.flatten(description.get("schema"))
-            envelope = next(iter(schema["properties"])) if len(schema["properties"]) == 1 else None
-            schema = schema if envelope is None else document.flatten(schema["properties"][envelope])
-            names = list(schema["properties"])
-            password_fields = [name for name in names if "password" in "".join(words_of(name))]
-            user_fields = [name for name in names if not _USER_WORDS.isdisjoint(words_of(name))]
-            user_fields.sort(key=lambda name: ("mail" in name.lower()) != ("@" in user))
-            user_fields = [name for name in user_fields if name in schema["required"]] or user_fields[:1]
-            if len(password_fields) == 1 and user_fields:
-                yield TokenRequest(
-                    url=origin + operation.path,
-                    fields={**dict.fromkeys(user_fields, user), password_fields[0]: password},
-                    is_json="json" in str(media_type),
-                    user_fields=tuple(user_fields),
-                    password_field=password_fields[0],
-                    envelope=envelope,
-                )
+    for operation in filter(_appears_to_log_in, document.operations):
+        if (request := _token_request(document, operation, origin, user, password)) is not None:
+            yield request
+
+
+def _appears_to_log_in(operation: Operation) -> bool:
+    words = " ".join(words_of(operation.path))
+    if operation.method != "POST" or operation.variables or not _LOGIN_PATH.search(words):
+        return False
+    return not (_OTHER_THAN_LOGIN.search(words) or words.endswith("users"))
+
+
+def _token_request(
+    document: Document, operation: Operation, origin: str, user: str, password: str
+) -> TokenRequest | None:
+    """Return the request for a login operation, or None unless its body has fields for a name and a password."""
+    try:
+        media_type, description = body_description(document, operation)
+        schema = document.flatten(description.get("schema"))
+        envelope = next(iter(schema["properties"])) if len(schema["properties"]) == 1 else None
+        schema = schema if envelope is None else document.flatten(schema["properties"][envelope])
+    except UnusableDefinitionError:
+        return None
+    names = list(schema["properties"])
+    password_fields = [name for name in names if "password" in "".join(words_of(name))]
+    user_fields = [name for name in names if not _USER_WORDS.isdisjoint(words_of(name))]
+    user_fields.sort(key=lambda name: ("mail" in name.lower()) != ("@" in user))
+    user_fields = [name for name in user_fields if name in schema["required"]] or user_fields[:1]
+    if len(password_fields) != 1 or not user_fields:
+        return None
+    return TokenRequest(
+        url=origin + operation.path,
+        fields={**dict.fromkeys(user_fields, user), password_fields[0]: password},
+        is_json="json" in str(media_type),
+        user_fields=tuple(user_fields),
+        password_field=password_fields[0],
+        envelope=envelope,
+    )
 
 
 def _base64(user: str, password: str) -> str:

@@ -4,6 +4,7 @@ A way is accepted if a read that is refused without a login is no longer refused
 because several wrong attempts could lock the account.
 """
 
+from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Final
 from urllib.parse import urlsplit
@@ -31,6 +32,15 @@ _REMEDIES: Final = {
     SchemeKind.CLIENT_CREDENTIALS: f"set {security.CLIENT_ID_VARIABLE} and {security.CLIENT_SECRET_VARIABLE}",
     SchemeKind.TOKEN: f"set {security.TOKEN_VARIABLE} to a token or an API key",
 }
+
+
+def _unusable_login_error(operation: Operation, basic_problems: Sequence[str]) -> ScanNotStarted:
+    """Return the error for a password that could be sent at most as Basic credentials, and so may well be right."""
+    message = f"the login operation {operation.name} declares no fields for a name and a password"
+    if basic_problems:
+        message += f", so Basic was tried: {basic_problems[0]}"
+    hint = f"describe its body in the OpenAPI document, or log in yourself and set {security.TOKEN_VARIABLE}"
+    return ScanNotStarted.because(StartProblem.LOGIN_FAILS, message, hint=hint)
 
 
 def advise_on_login(document: Document) -> str:
@@ -91,7 +101,8 @@ class LoginSearch:
         """Return the login that works. Call `is_needed` first. Raises `ScanNotStarted`."""
         problems = []
         refused_passwords = 0
-        for method in security.login_methods(self._document, self._plan.origin, credentials):
+        methods = list(security.login_methods(self._document, self._plan.origin, credentials))
+        for method in methods:
             if refused_passwords == _MAX_REFUSED_PASSWORDS:
                 break
             login = TokenLogin(ACCESS, self._plan, method.source, method.placements[0])
@@ -116,6 +127,10 @@ class LoginSearch:
                 dict.fromkeys(f"the {placement.location} {placement.name}" for placement in method.placements)
             )
             problems.append(f"GET {split_origin(request.url)[1]} got {status} even with the credentials in {places}")
+        has_login_request = any(isinstance(method.source, TokenRequest) for method in methods)
+        needs_request = credentials.password and not (credentials.token or has_login_request)
+        if needs_request and (unusable := security.unusable_logins(self._document)):
+            raise _unusable_login_error(unusable[0], problems)
         reasons = "".join(f"\n  {problem}" for problem in dict.fromkeys(problems))
         raise ScanNotStarted.because(
             StartProblem.LOGIN_FAILS,

@@ -155,6 +155,16 @@ async def test_a_wrong_password_is_reported_without_the_password(tmp_path: Path)
     assert len(accounts.api.bodies_of("POST /login")) <= 3, "more attempts might lock the account"
 
 
+@pytest.mark.parametrize("scheme", [BEARER, {"type": "http", "scheme": "basic"}], ids=["bearer", "basic"])
+async def test_a_login_without_declared_fields_is_blamed_and_not_the_password(tmp_path: Path, scheme: Json) -> None:
+    accounts = Accounts(tmp_path, scheme)
+    del accounts.api.document["paths"]["/login"]["post"]["requestBody"]
+    with pytest.raises(ScanNotStarted, match="POST /login declares no fields") as raised:
+        await accounts.api.generate(credentials=ANN)
+    assert ("so Basic was tried" in raised.value.message) is (scheme != BEARER)
+    assert "describe its body" in str(raised.value.hint)
+
+
 async def test_a_password_is_not_sent_to_another_machine(tmp_path: Path) -> None:
     accounts = Accounts(tmp_path, oauth("password", "https://login.example/token"))
     del accounts.api.document["paths"]["/login"]
