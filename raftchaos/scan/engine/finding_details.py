@@ -7,7 +7,7 @@ until all cases are decided wherever it could spoil a later trial, as with a ser
 
 import logging
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
@@ -16,6 +16,7 @@ from raftchaos.scan.checks.framework.check import Weakness
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, has_unhandled_error_event, logged_frames
 from raftchaos.scan.evidence.shared_code import SharedCode
 from raftchaos.scan.evidence.stacks import Caller, Frame, Stack, find_caller, language_of, library_modules
+from raftchaos.scan.history.requests import History
 from raftchaos.scan.model.cases import AnyHistory, AnyTrial, ScanStopped
 from raftchaos.scan.proxies.session import ScanEnded
 from raftchaos.scan.results.finding_details import FindingDetails, NoLocation, SourceLine, TimelineEvent
@@ -36,6 +37,15 @@ class _FirstOccurrence(NamedTuple):
     history: AnyHistory
     weakness: Weakness
     evidence: EvidenceSource[Any]
+
+
+def _schema_names_in(history: AnyHistory, weakness: Weakness) -> Iterator[str]:
+    """Yield the names of the tables and the columns that a trial has used."""
+    calls = history.trace if isinstance(history, History) else ()
+    for call in filter(None, (*calls, weakness.call, weakness.read)):
+        yield from (*call.tables_read, *call.tables_written)
+        yield from (condition.column for condition in call.conditions)
+        yield from (assignment.column for change in call.changes for assignment in change.assignments)
 
 
 class DetailCollector:
@@ -60,6 +70,8 @@ class DetailCollector:
         self._obstacles: dict[str, NoLocation] = {}
         """For each finding, the reason why the latest search has got no stacks."""
         self._shared_code = SharedCode()
+        self._schema_names: set[str] = set()
+        """The tables and the columns in the trials of the findings. A source line may show them, as the report does."""
 
     def note_normal_output(self) -> None:
         """Record that no fault has caused the target's latest output."""
@@ -79,6 +91,7 @@ class DetailCollector:
     ) -> None:
         """Record the trial that has revealed a new finding, and the source of its details."""
         self._occurrences[fingerprint] = _FirstOccurrence(history, weakness, evidence)
+        self._schema_names.update(_schema_names_in(history, weakness))
         self._stacks.pop(fingerprint, None)  # The stacks from a less severe trial may belong to another call.
         self._partner_stacks.pop(fingerprint, None)
         self._obstacles.pop(fingerprint, None)
@@ -221,7 +234,7 @@ class DetailCollector:
             return ()
         lines = dict.fromkeys(map(self._inspector.source_line, frames))
         readable = (line for line in lines if line is not None and line.function != _TOP_LEVEL)
-        return tuple(replace(line, text=self._redactor.source_line(line.text)) for line in readable)
+        return tuple(replace(line, text=self._redactor.source_line(line.text, self._schema_names)) for line in readable)
 
     def _without_secrets(self, events: Sequence[TimelineEvent]) -> tuple[TimelineEvent, ...]:
         redact = self._redactor.known_secrets

@@ -115,9 +115,14 @@ class Redactor:
         """Return a text without the known secrets, except for plain words, which may rightly be part of any name."""
         return _mask(self._secrets_other_than_words, text)
 
-    def source_line(self, text: str) -> str:
-        """Return a line of code without its comment and the contents of its strings."""
-        code = _STRING.sub(rf"\1{_MASK}\2", text.strip()[:_MAX_EXAMINED_LENGTH])
+    def source_line(self, text: str, public_names: Collection[str] = ()) -> str:
+        """Return a line of code without its comment and the contents of its strings, except for `public_names`."""
+
+        def mask(string: re.Match[str]) -> str:
+            content = string[0].removeprefix(string[1]).removesuffix(string[2])
+            return string[0] if content in public_names else f"{string[1]}{_MASK}{string[2]}"
+
+        code = _STRING.sub(mask, text.strip()[:_MAX_EXAMINED_LENGTH])
         return self._without(_COMMENT.sub("", code), _VALUES)
 
     def log_line(self, text: str) -> str:
