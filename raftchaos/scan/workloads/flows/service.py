@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import logging
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
@@ -74,10 +75,14 @@ class ServiceFlows:
 
     async def open(self, commands: Iterable[str], cleanup: contextlib.AsyncExitStack) -> None:
         """Add a program for each shell command. `cleanup` stops whatever is left of them."""
+        name_counts: Counter[str] = Counter()
         for command in commands:
             program = ProgramFlow(
                 command, self._is_service_port, self._settings.budget_seconds, self.rate_limit, self._guard.flows
             )
+            name_counts[program.name] += 1
+            if name_counts[program.name] > 1:  # The commands differ only in arguments that may be secret.
+                program.name += f" ({name_counts[program.name]})"
             await cleanup.enter_async_context(program)
             if self._service is not None:
                 program.redactor = self._service.redactor
